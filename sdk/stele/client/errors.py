@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from stele.wire.transactions import Committed
 
 FOREIGN_SLUG_PREFIX = "http-"
-"""Begins the slug of a response that is not a node's problem document."""
+"""Prefix of the error code (slug) for HTTP errors that are not in Stele's format, as in `http-502`."""
 
 
 class ConstraintViolation(Invalid):
@@ -87,7 +87,7 @@ class UniqueViolation(Conflict):
 
 
 class WriteOnceViolation(Conflict):
-    """The table is write-once: its keys get no second revision, and it stays so."""
+    """A write-once table's documents cannot be changed or deleted, and that rule cannot be removed."""
 
 
 class TransactionEnded(Conflict):

@@ -16,7 +16,7 @@ class Inherited(Protocol):
 _watchers: weakref.WeakSet[Inherited] = weakref.WeakSet()
 _pid = os.getpid()
 _locks: dict[int, threading.RLock] = {}
-"""Locks for resetting the watchers: one per process id, because a fork may copy a lock that is held."""
+"""Locks for running the after-fork callbacks: one per process id, because a fork may copy a held lock."""
 
 
 def watch_forks(watcher: Inherited) -> None:
@@ -26,7 +26,7 @@ def watch_forks(watcher: Inherited) -> None:
 
 
 def notice_fork() -> None:
-    """Reset all watchers if this is a new process. Call it before using their state."""
+    """If the process has forked, reset the objects registered with `watch_forks`. Call before using them."""
     if _pid != (pid := os.getpid()):
         with _locks.setdefault(pid, threading.RLock()):
             if _pid != pid:

@@ -9,7 +9,7 @@ SIGNED_CHUNKS_WAITING_MAX = 4
 SIGNATURE_VALID_S = 24 * 60 * 60
 """How long a write's signature is valid. The write is sent at once; the margin allows for clock skew."""
 SIGNED_LOOKUPS_MAX = 64
-"""Documents whose versions a signed load or transaction asks for at once."""
+"""Maximum number of concurrent lookups of document versions for a signed load or transaction."""
 
 TIMEOUT_S_DEFAULT = 45.0
 """Deadline of a call, including retries. Longer than QUERY_TIMEOUT_S, to learn why a long query failed."""
@@ -87,7 +87,7 @@ BATCH_HOLD_S_MAX = 0.05
 
 BATCHED_WRITE_SIZE_BYTES_MAX = 16 * 1024
 BATCHED_PATH_LENGTH_MAX = 4 * 1024
-"""A write whose body or URL path exceeds these limits is not batched."""
+"""A write with a longer URL path, or a body above BATCHED_WRITE_SIZE_BYTES_MAX, is not batched."""
 
 BATCH_SIZE_BYTES_MAX = 256 * 1024
 """A batch ends with the write that reaches this size. Nodes, and nginx by default, take 1 MiB."""
@@ -102,7 +102,7 @@ LINE_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """The longest line (one block) accepted in an export. The server's limit for a transaction is much lower."""
 
 DOCUMENT_DEPTH_MAX = 80
-"""Nesting up to which values are checked the fast way (encoding.py). Nodes refuse more than 64 levels."""
+"""How many levels of nesting the fast type check in encoding.py inspects; nodes accept only 64."""
 
 PAGE_SIZE_DEFAULT = 500
 PAGE_SIZE_MAX = 1000
@@ -111,7 +111,7 @@ BULK_CHUNK_LINES_MAX = 512
 BULK_CHUNK_SIZE_BYTES_MAX = 256 * 1024
 BULK_WINDOW_LINES_MAX = 32_768
 BULK_WINDOW_SIZE_BYTES_MAX = 32 * 1024 * 1024
-"""Unacknowledged lines are kept for resending. A full window blocks the source."""
+"""Limit on the unacknowledged lines that a bulk load keeps for resending. At the limit, input pauses."""
 
 EXPORT_FAILURES_MAX = 6
 """Consecutive disconnects without a block in between before an export fails."""

@@ -65,7 +65,7 @@ _logger = logging.getLogger("stele.client")
 
 _idempotency_key = re.compile("[!-~]{1,255}")
 _SWITCH_S = 5.0
-"""How long a proxy may send requests to both clusters of a ledger that moves."""
+"""How long to retry failed verification during a ledger's move, when a proxy may reach either cluster."""
 _ENTRY_LENGTH_SIZE_BYTES = 2
 """The length before an entry (C2SP tlog-tiles)."""
 
@@ -225,7 +225,7 @@ class LedgerSession:
         return self._known_copy
 
     async def _prove_id(self) -> None:
-        """Verify that the first block has the id that the server stated."""
+        """Verify the ledger id that the server reported, against the id recorded in block 0."""
         guard = await self.guard()
         checkpoint = guard.open(await self.newest_note(guard.wait_query()))
         entries = await self.transport.call(Request("GET", self.path + "/tlog/tile/entries/000.p/1"))
@@ -437,9 +437,10 @@ class LedgerSession:
     async def _judge(self, refusal: SteleError, *, final: bool) -> SteleError:
         """Choose the error to raise when required cosignatures are missing, from the newest checkpoint.
 
-        VerificationFailed if no trusted log key signed it, or if the replicas' keys are not successors of the
-        policy's keys. NotTrusted if they are, but cannot satisfy the policy. Missing cosignatures give only
-        Unavailable unless `final`, which says that the key history was read and has had time to be cosigned.
+        VerificationFailed: no trusted log key signed it, or the replicas' keys do not descend from the
+        policy's keys. NotTrusted: the replicas' keys are legitimate, but cannot satisfy the policy.
+        The replicas' keys are judged only if `final`, which says that the key history was read and has had
+        time to be cosigned. Until then the error is Unavailable.
         """
         guard = await self.guard()
         try:
@@ -484,7 +485,10 @@ class LedgerSession:
         return "unchanged" if (await self.guard()).policy == before else "renewed"
 
     def _advise(self, guard: Guard, error: SteleError) -> None:
-        """Add to `error` how to clear remembered key rotations, which a restored cluster does not know."""
+        """If this client remembers key rotations, append advice on forgetting them to `error`.
+
+        A cluster that was restored from a backup may be using the earlier keys again.
+        """
         if self.memory.carried(str(guard.given)) is not None:
             error.args = (
                 f"{error}. This client remembers later keys than those of its policy. "

@@ -52,7 +52,7 @@ def cell_text(value: Any) -> str:
 
 
 def typed_text(value: Decimal | date) -> str:
-    """A number with all its digits, or a date or time in the stored form."""
+    """Format a decimal with all its digits, or a date or time in ISO 8601 (UTC, with microseconds)."""
     if isinstance(value, Decimal):
         return f"{value:f}" if abs(value.adjusted()) <= _PLAIN_EXPONENT_MAX else str(value)
     if isinstance(value, datetime):

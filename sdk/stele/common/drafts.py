@@ -32,7 +32,7 @@ _LOCK_PAUSE_S = 0.05
 _RENAMED_WITHIN_S = 60
 _SMALL_FOLDER_FILES_MAX = 1000
 _large_folders: deque[tuple[int, int]] = deque(maxlen=1024)
-"""The devices and inodes of folders that are listed only once, so that writes to them stay cheap."""
+"""(device, inode) of folders too large to search for abandoned temporary files again on each write."""
 
 
 @contextmanager
@@ -112,7 +112,7 @@ def _take_turn(lock: Path, stack: ExitStack) -> bool:
 
 
 def remove_abandoned(folder: Path, dir_fd: int | None = None) -> None:
-    """Delete the drafts of ended processes, as far as this user may. `dir_fd` is the folder, opened."""
+    """Delete temporary files left by dead processes, where permitted. `dir_fd` is the opened folder."""
     place = folder if dir_fd is None else dir_fd
     try:
         found = os.stat(place)

@@ -16,7 +16,7 @@ def _can_run_server() -> bool:
 
 
 def install_advice(extra: str, *, of_server: bool = False) -> str:
-    """How to install the server, or an extra of it or of the client. Neither package is on an index."""
+    """Return advice on installing the server or a pip extra from a clone, as Stele is not on PyPI."""
     server = f"'.[{extra}]'" if extra else "."
     packages = f"./sdk {server}" if of_server else f"'./sdk[{extra}]'"
     advice = f"in a clone of Stele, run pip install {packages}"

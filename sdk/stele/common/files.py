@@ -29,13 +29,13 @@ def write_private(path: Path, content: bytes, *, owner_of: Path | None = None) -
 
 
 def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path | None = None) -> None:
-    """Write or replace a file, as `replacing` does."""
+    """Create or replace a file atomically. See `replacing` for the options."""
     with replacing(path, mode=mode, owner_of=owner_of) as file:
         file.write(content)
 
 
 def write_together(contents: dict[Path, bytes], *, mode: int = 0o666) -> None:
-    """Replace files in the given order, once all are on the disk. Hold `one_writer`. Raises OSError."""
+    """Write and sync all files, then rename them in order. Call within `one_writer`. Raises OSError."""
     with contextlib.ExitStack() as stack:
         for path, content in reversed(contents.items()):
             file = stack.enter_context(replacing(path, mode=mode))
@@ -201,7 +201,7 @@ def _unreadable(path: Path, error: PermissionError) -> str:
 
 
 def _cure(path: Path, found: os.stat_result) -> str:
-    """The command that restricts the file to this process and its owner."""
+    """Return advice, such as a chmod command, that makes the file private but readable by this process."""
     if path.resolve().parent.name.startswith(".."):  # Kubernetes mounts Secrets like this.
         return "set defaultMode: 0440 on the Secret's volume, and fsGroup in the pod's securityContext"
     if sys.platform == "win32" or os.geteuid() in (0, found.st_uid):

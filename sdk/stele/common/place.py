@@ -15,7 +15,7 @@ from stele.common.object_store import explain, open_store
 
 
 class Place:
-    """A directory, or a folder in an object store, for which `path` is None. Raises UsageError."""
+    """A local directory or a folder in an object store. Only the former has a `path`. Raises UsageError."""
 
     def __init__(self, place: Path | str) -> None:
         self._place = str(place)
@@ -33,7 +33,7 @@ class Place:
 
     @contextmanager
     def explaining(self, verb: str) -> Iterator[None]:
-        """Raise InputError for a failure of the disk or the store."""
+        """Context manager: convert disk and object store errors to InputError("cannot VERB ...")."""
         try:
             yield
         except (BaseError, OSError) as error:

@@ -1,7 +1,7 @@
 """Calls that differ between Linux, macOS and Windows (docs/reference/platforms.md).
 
-The code asks whether a call exists, so that tests on Linux can take each branch. Comparisons with
-`sys.platform` tell mypy the same.
+The code asks whether a call exists, so that tests on Linux can take each branch. The additional comparisons
+with `sys.platform` let mypy skip the branches of other platforms.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def _lock_with_sqlite(path: Path, stack: ExitStack) -> None:
 
 
 def retry_in_use(call: Callable[..., T], *arguments: object) -> T:
-    """Open or replace a file. Windows refuses that while another process replaces or reads it."""
+    """Run `call`, retrying on the PermissionError that Windows raises for a file in use elsewhere."""
     for _ in range(0 if IS_UNIX else _IN_USE_ATTEMPTS_MAX):
         try:
             return call(*arguments)

@@ -24,7 +24,7 @@ def temporary_database(owner: object, schema: str) -> sqlite3.Connection:
 
 @contextmanager
 def file_errors(what: str) -> Iterator[None]:
-    """Raise OSError if the file that keeps `what` cannot be written or read."""
+    """Context manager: convert SQLite's storage errors to OSError. `what` names the data for the message."""
     try:
         yield
     except (sqlite3.IntegrityError, sqlite3.ProgrammingError):

@@ -77,7 +77,7 @@ def read_exact(path: str, size_bytes_max: int) -> str:
 
 
 class Readable(Protocol):
-    """A binary stream that can return what is available, such as io.BufferedReader."""
+    """A binary stream with `read1`, which does not wait for all `size` bytes, such as io.BufferedReader."""
 
     def read1(self, size: int = -1, /) -> bytes: ...
 

@@ -158,7 +158,7 @@ class UserFile:
             self._file.seek(self._start)
 
     def measure(self, size_bytes_max: int) -> None:
-        """Set `size_bytes` and `sha256`."""
+        """Compute the file's size and hash as `size_bytes` and `sha256`. Raises InputError if too large."""
         if self._spool is not None:
             self._spool.fill(self._stream, self._name, size_bytes_max)
         self.size_bytes = self._present_size_bytes()

@@ -19,7 +19,7 @@ ADVISED_FIELDS_MAX = 8
 
 
 def lacking_index(entry: TableEntry, readings: Sequence[Reading]) -> NotProvable:
-    """The error for a table without a provable index that is ready."""
+    """Build the error that says that a table's provable index is missing or not yet built."""
     table = entry.name
     if entry.system:
         return NotProvable(f"{CANNOT}: system table {table!r} has no provable index; state the keys to read")

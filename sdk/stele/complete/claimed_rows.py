@@ -88,7 +88,7 @@ def claim_of(row: bytes) -> Any:
 
 
 def _portable(value: Any) -> Any:
-    """A value that every JSON parser keeps: a number that a float would round becomes a text."""
+    """Replace decimals and very large numbers in `value` by strings, so that no JSON parser rounds them."""
     if isinstance(value, dict):
         return {name: _portable(each) for name, each in value.items()}
     if isinstance(value, list):

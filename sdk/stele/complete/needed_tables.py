@@ -1,4 +1,4 @@
-"""Which names in a statement are tables, if the client evaluates it and does not trust the server."""
+"""Work out which tables a statement reads, without trusting the server."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
 def resolving_tables(statement: str, tables: Collection[str]) -> list[str]:
     """Return the `tables` that the statement needs to resolve its names. Raises QueryInvalid.
 
-    Unlike `needed_tables`, this does not check that a node would read no further tables.
+    A node might read additional tables for the same statement; `needed_tables` also checks for that.
     """
     names = {each.at: each for each in names_in(parse(statement).tree)}
     needed: list[str] = []

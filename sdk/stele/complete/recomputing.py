@@ -1,7 +1,7 @@
 """Recompute the rows of a statement's receipt from its proved ranges.
 
-As a program, it reads a `Case` and writes an `Outcome` in JSON. A statement from a stranger may take
-any time and memory, and only a process can be stopped.
+As a program, it reads a `Case` and writes an `Outcome` in JSON. An untrusted statement may use unbounded time
+and memory, so it runs in a child process that can be killed.
 """
 
 from __future__ import annotations
@@ -58,7 +58,10 @@ class Outcome(msgspec.Struct):
 
 
 def check_repeatable(statement: str) -> None:
-    """Raise NotProvable if the answer depends on more than the proof shows, and QueryError."""
+    """Check that the statement's result can be recomputed from a receipt alone.
+
+    Raises NotProvable for ambiguous names and volatile functions, and QueryError for an invalid statement.
+    """
     if outline_of(statement).may_be_ambiguous:
         raise NotProvable(
             "a name in the statement could be a field or a table, and a receipt does not list the tables: "

@@ -37,7 +37,8 @@ class Proved:
 class Trial:
     """One run of a query on proved data. A read of unproved data finds nothing, and sets `has_gaps`.
 
-    The run then goes on, so that a join shows all its lookups at once. Its rows count only without gaps.
+    The run then continues, so that one run finds all the keys that a join needs proofs for. The result is
+    valid only if `has_gaps` is false.
     """
 
     def __init__(
@@ -72,7 +73,7 @@ class Trial:
         self.exhausted: dict[IndexName, int] = {}
         """For each index of which the query needed more entries than were fetched, the number fetched."""
         self.assumed_absent: set[tuple[str, str]] = set()
-        """Pairs of table and field, where no proved document has the field but an unproved one may."""
+        """(table, field) for each field that the run assumed absent because no fetched document has it."""
         self.has_inner_field = False
         """Whether a field in a subquery's documents shadows a declared field of an outer query's table."""
         self._for_receipt = for_receipt
@@ -167,7 +168,10 @@ class Trial:
         return self._documents(table, self._entries(table, wanted))
 
     def _entries(self, table: str, wanted: IndexRead) -> Iterable[Entry]:
-        """Record an index read. Return a list if all its entries are proved, else an iterable of a prefix."""
+        """Add an index read to `self.reads`, and return its proved entries.
+
+        The result is a list if all entries are proved. Otherwise it yields only the leading entries, if any.
+        """
         self.reads.setdefault((table, wanted.index), []).append(wanted)
         for part in self._parts(table, wanted.index):
             if (found := part.within(wanted.ranges, descending=wanted.descending)) is not None:

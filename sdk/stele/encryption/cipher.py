@@ -100,7 +100,7 @@ class Cipher:
         return cls(lambda file: age.decrypt_io(file, file, list(identities.keys)), failure)
 
     def update(self, piece: bytes) -> bytes:
-        """Take input, and return earlier output. Raises EncryptionError."""
+        """Queue `piece` for the worker, and return any output due from prior ones. Raises EncryptionError."""
         if piece:
             self._buffers.inputs.put(piece)
             self._ahead += 1
@@ -122,6 +122,6 @@ class Cipher:
         return found
 
     def close(self) -> None:
-        """End the thread. An unfinished stream stays unfinished."""
+        """Stop the worker thread, without finalizing the output."""
         self._buffers.inputs.put(None)
         self._thread.join()

@@ -28,7 +28,7 @@ def pyrage() -> Any:
 
 @dataclass(frozen=True)
 class Recipients:
-    """Public keys, sorted and without comments. False if there are none."""
+    """The public keys to encrypt for, sorted and without comments. An empty instance is falsy."""
 
     names: tuple[str, ...] = ()
     keys: tuple[object, ...] = field(default=(), compare=False, repr=False)

@@ -1,8 +1,8 @@
 """The documents that store an attached file in the system table `_stele_attachments`.
 
-    u.OWNER.ID          the upload: the members of the manifest, and `principal`
+    u.OWNER.ID          the upload: the same JSON fields as the manifest, and `principal`
     c.OWNER.ID.NUMBER   a chunk: {"data": base64}; NUMBER has four digits
-    m.OWNER.ID          the manifest, in a block whose first revision is the owner's
+    m.OWNER.ID          the manifest, which describes the file; its block first writes the owning document
 
 OWNER is the number of the owning table, a dot, and the SHA-256 of the owning document's key. ID is random.
 Keys outlast an erasure, so they tell nothing of the file but its number of chunks.
@@ -98,7 +98,7 @@ class FileKeys(NamedTuple):
 
     @classmethod
     def of(cls, key: str) -> FileKeys | None:
-        """The file that a document belongs to; None if its key has another form."""
+        """Parse the owner and file id from an upload, chunk or manifest key; None for any other key."""
         found = _part_of(key)
         return None if found is None else cls(found[1], found[2])
 

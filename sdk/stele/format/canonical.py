@@ -234,10 +234,9 @@ def _read_plain(data: bytes) -> object:
 
 
 def read_fraction(text: str) -> float | int:
-    """msgspec's `float_hook` for the fast path.
+    """Parse a JSON number with a point or an exponent, as msgspec's `float_hook`.
 
-    It parses a number with a point or an exponent. Raises ValueError for a number that needs the reference
-    path.
+    Raises ValueError if the number must be left to the slower, pure Python canonicalizer.
     """
     number = float(text)
     if (
@@ -273,9 +272,9 @@ def _read_settled(data: bytes) -> object:
 
 
 def may_write(members: dict[str, object], depth: int, is_ascii: bool) -> bool:
-    """Whether the fast path can write an object decoded with `read_fraction`.
+    """Whether msgspec would encode this decoded object as canonical JSON.
 
-    `depth` is its level of nesting, from 1. `is_ascii`: its text is ASCII.
+    Its floats must come from `read_fraction`. `depth` is its nesting, from 1. `is_ascii`: its text is ASCII.
     """
     if not is_ascii:
         names = "".join(members)

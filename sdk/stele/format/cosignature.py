@@ -81,7 +81,7 @@ def _subtree_message(name: str, timestamp_s: int, origin: str, size: int, root: 
 
 
 def _opaque(text: str) -> bytes:
-    """opaque<1..255> of RFC 8446, section 3.4."""
+    """Encode text with a one-byte length prefix: opaque<1..255> of RFC 8446, section 3.4."""
     encoded = text.encode()
     if not 1 <= len(encoded) <= _OPAQUE_SIZE_BYTES_MAX:
         raise InvalidNote(f"an ML-DSA-44 cosignature takes names of 1 to {_OPAQUE_SIZE_BYTES_MAX} bytes")

@@ -1,4 +1,4 @@
-"""Keep the names that a release had and a later one has replaced or moved."""
+"""Keep renamed or moved Python APIs importable under their deprecated names."""
 
 from __future__ import annotations
 

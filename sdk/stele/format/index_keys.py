@@ -60,10 +60,10 @@ class KeyTooLarge(Exception):
 
 
 def encode(values: Sequence[Any], size_bytes_max: int = sys.maxsize) -> bytes:
-    """The key of a composite value: JSON values as Python has them, None for one that is missing.
+    """Encode JSON values as one index key that sorts as they do. None stands for a missing value.
 
-    Numbers must be such as documents hold: integers within 2^53 - 1, or finite floats. Raises KeyTooLarge,
-    in a time that depends on the limit, and not on the size of arrays and objects.
+    Numbers must be integers within 2^53 - 1, or finite floats. Raises KeyTooLarge above `size_bytes_max`,
+    without encoding the rest of a large array or object.
     """
     found = b"".join([_encoded(value, size_bytes_max) for value in values])
     if len(found) > size_bytes_max:

@@ -47,9 +47,9 @@ class Summary(NamedTuple):
 
 
 class Bucket(msgspec.Struct, array_like=True, tag=0, gc=False):
-    """A leaf node of the index tree, with its entries sorted by key.
+    """A leaf node of the index tree, with its entries in parallel lists, sorted by key.
 
-    A tag is a hash that ties an entry to its revision. An item is the value to sum, then hash(tag, key).
+    `tags` are hashes that tie entries to revisions. Each of `items` is a 32-byte amount + hash(tag, key).
     """
 
     keys: list[bytes]
@@ -151,7 +151,7 @@ def node_of(row: bytes | None) -> Node:
 
 
 def root_of(top: bytes | None) -> bytes:
-    """The root of a tree, given the row at the empty path."""
+    """Compute a tree's root hash from its encoded top node, which is None for an empty tree."""
     return sha256(b"\x09" + (b"" if top is None else node_of(top).summary().encode())).digest()
 
 
@@ -286,7 +286,7 @@ class IndexTree:
 
 
 def _common(first: str, last: str) -> str:
-    """The common prefix of all texts from `first` to `last`."""
+    """The longest common prefix of two strings."""
     return next((first[:at] for at, digit in enumerate(first) if digit != last[at]), first)
 
 
@@ -317,7 +317,7 @@ def _merged(children: list[Node]) -> Bucket:
 
 
 def cuts(bound: str, path: str) -> bool:
-    """Whether keys under a path can lie on both sides of a bound, which is in hex."""
+    """Whether keys with the hex prefix `path` can lie on both sides of `bound`, a range's end in hex."""
     return len(bound) > len(path) and bound.startswith(path)
 
 

@@ -20,9 +20,9 @@ from typing import Final
 KEY_STATEMENT_HEADER: Final = "stele-keys/v1"
 
 ROUTINE: Final = "stele-keys/routine"
-"""The signature name that marks a key change as routine.
+"""The signer name of an extra signature that marks a key change as routine.
 
-The log key also signs a key statement under this name if the outgoing keys were neither lost nor stolen.
+The cluster adds that signature, made with its log key, if the outgoing keys were neither lost nor stolen.
 """
 
 

@@ -36,13 +36,13 @@ VERIFIER_KEY_LENGTH_MAX: Final = 512
 """Characters in the verifier key of an author or approver."""
 
 PASSKEY_DATA_SIZE_BYTES_MAX: Final = 2_048
-"""Base64 characters in each of the texts that a passkey signs. Browsers send about 400 bytes."""
+"""Maximum length, in base64, of each piece of data that a passkey signs. Browsers send about 400 bytes."""
 
 SIGNER_KEYS_CACHED: Final = 1_024
 """Size of the cache of parsed verifier keys."""
 
 TIMESTAMP_MAX_S: Final = 2**63 - 1
-"""POSIX seconds in a cosignature (C2SP tlog-cosignature)."""
+"""The largest timestamp of a cosignature, in POSIX seconds (C2SP tlog-cosignature)."""
 
 BATCH_TRANSACTIONS_MAX = 1_000
 """Independent transactions in one request."""

@@ -35,10 +35,10 @@ def escape(character: str) -> str:
 
 
 def make_visible(text: str, show: Callable[[str], str] = escape, *, signed: bool = False) -> str:
-    """Replace deceptive characters by what `show` returns for them. JSON keeps its value.
+    """Replace invisible and reordering characters, except line breaks, by `show(character)`.
 
-    Line ends stay. In a text to be signed, also replace the joiners that emoji and some scripts need, and all
-    spaces but the ordinary one.
+    With the default escapes, JSON text still parses to the same value. In a text to be `signed`, also replace
+    the joiners that emoji and some scripts need, and all spaces but the ordinary one.
     """
     if text.isascii() and text.isprintable():
         return text

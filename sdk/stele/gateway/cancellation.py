@@ -22,7 +22,7 @@ Nothing else reads the connection while a statement runs.
 class Cancellation:
     def __init__(self) -> None:
         self._timeout: asyncio.Timeout | None = None
-        """None outside a statement and during a commit, so that `cancel` then interrupts nothing."""
+        """The timeout that `cancel` fires to interrupt a statement; None when idle or committing."""
         self._check: asyncio.TimerHandle
         self._cause = ""
         self._is_asked = False

@@ -306,7 +306,11 @@ class Conversation:
     async def _send_rows(
         self, portal: Portal, rows_max: int, *, is_last: bool, is_simple: bool = False
     ) -> str | None:
-        """Send at most `rows_max` rows, unless that is 0. Returns the tag, or None if more may follow."""
+        """Run a portal, and send up to `rows_max` rows to the client; 0 means all.
+
+        Returns the command tag, such as "SELECT 3", or None if more rows may follow. `is_last`: the statement
+        ends its implicit transaction. `is_simple`: the client uses the simple query protocol.
+        """
         count = 0
         try:
             if copy.is_copy(portal.statement.text):

@@ -85,7 +85,10 @@ class Cursors:
     fill: Fill
 
     async def declare(self, declare: Declare, parameters: Row, *, is_alone: bool) -> None:
-        """Run the query, and read ahead, so that a slow client does not keep a node's worker."""
+        """Run DECLARE CURSOR. Rows are prefetched, so that a slow client does not tie up a node's worker.
+
+        `is_alone`: the statement is the only one in its transaction.
+        """
         registry = self.session.registry
         if is_alone and not declare.is_held:
             self.session.transactions.check_in_block("DECLARE CURSOR")

@@ -27,7 +27,7 @@ class Refusal(Exception):
 
 
 class WrongSyntax(Refusal):
-    """The statement cannot be parsed. The SQLSTATE does not tell: other errors have 42601, too."""
+    """The statement cannot be parsed. A separate class, because other errors share SQLSTATE 42601."""
 
 
 class Fatal(Refusal):

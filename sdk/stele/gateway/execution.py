@@ -103,7 +103,7 @@ class Executor:
             raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE)
 
     def check_cosigned(self, portal: Portal) -> None:
-        """Raise Refusal if the session requires replica-signed results, but the cursor predates that."""
+        """Raise Refusal if the session requires replica-signed rows, and the cursor's rows are unsigned."""
         if self._settings[COSIGNED] == "off" or portal.sent is None or portal.is_cosigned:
             return
         if first_word(portal.sent.text) != "EXPLAIN" and _returns_stored_rows(portal.statement):

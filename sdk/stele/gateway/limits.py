@@ -52,7 +52,7 @@ COPY_BATCH_LENGTH_MAX = 512 << 10
 """The limit of characters in one batch of COPY FROM. A node accepts requests of up to 2 MiB."""
 
 COPY_ATOMIC_LENGTH_MAX = 4 << 20
-"""A COPY FROM with more characters does not fit in a transaction."""
+"""The most characters of COPY FROM data that are assumed to fit in one transaction."""
 
 SEND_SIZE_BYTES = 64 << 10
 """Output is sent when it reaches this size, or when the client waits for it."""

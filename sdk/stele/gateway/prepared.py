@@ -25,7 +25,7 @@ Columns = tuple[Column, ...]
 
 
 def memory_bytes_of(rows: Sequence[Row]) -> int:
-    """An estimate of the memory that the texts and their lists take."""
+    """Estimate the memory that rows of strings occupy, including the overhead of their lists."""
     texts_bytes = sum(map(str.__sizeof__, filter(None, chain.from_iterable(rows))))
     return texts_bytes + 8 * sum(map(len, rows)) + 64 * len(rows)
 
@@ -104,7 +104,7 @@ class Portal:
     """The write is committed, so an error in sending its rows must not pass for a failed write."""
     is_cosigned: bool = False
     ahead: deque[bytes | Refusal] = field(default_factory=deque)
-    """Encoded batches that were read before the client has asked for them, and the error after them."""
+    """Prefetched batches of encoded rows. If the query failed, the last item is its error."""
     is_read: bool = False
     """Whether nothing remains in `batches`."""
     is_in_transaction: bool = False
@@ -155,7 +155,10 @@ class StatementRegistry:
         return {name: each for name, each in self._portals.items() if each.scope != "portal"}
 
     def held_failure(self) -> Refusal | None:
-        """An error in the rows of a new cursor WITH HOLD. PostgreSQL computes these rows at the commit."""
+        """Return the first data error from prefetching this transaction's WITH HOLD cursors, or None.
+
+        Such an error fails the commit, because PostgreSQL computes these cursors' rows at the commit.
+        """
         ends = [each.ahead[-1] for each in self._portals.values() if each.scope == "held" and each.ahead]
         failures = (each for each in ends if isinstance(each, Refusal))
         return next((each for each in failures if each.sqlstate.startswith(_DATA_ERROR_CLASSES)), None)

@@ -13,7 +13,7 @@ _DIGITS_MAX = 9
 
 
 def _marks(text: str, sign: str) -> Iterator[tuple[str, int]]:
-    """The semicolons for ";", or the parameters for "$", with their offsets. Raises Refusal."""
+    """Yield (token, offset) for each SQL token that starts with `sign`, ";" or "$". Raises Refusal."""
     for kind, value, at, _ in spans(text, only_marks=True) if sign in text else ():
         if kind == "wrong":
             raise WrongSyntax(SYNTAX_ERROR, UNREADABLE)

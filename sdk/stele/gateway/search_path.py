@@ -1,4 +1,4 @@
-"""The setting search_path. All tables are in the schema public, so a path either has them or not."""
+"""The setting search_path. All tables are in the schema public, so unqualified names need it on the path."""
 
 from __future__ import annotations
 

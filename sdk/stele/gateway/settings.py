@@ -267,7 +267,7 @@ class Settings:
 
 
 def spelling(name: str) -> str:
-    """The name as PostgreSQL writes it."""
+    """Return a setting's name in PostgreSQL's capitalization, such as "DateStyle"."""
     return _SPELLINGS.get(name.lower(), name.lower())
 
 

@@ -121,7 +121,7 @@ class Transactions:
                 raise Refusal(IN_TRANSACTION, f"{name} must be set before any query")
 
     async def end(self, *, commit: bool, chain: bool = False) -> bool:
-        """End a block or implicit transaction. Returns whether it has committed."""
+        """Commit or roll back the explicit or implicit transaction. Returns whether it has committed."""
         commit = commit and self.status is not TransactionStatus.ERROR_TRANSACTION
         failure = self._registry.held_failure() if commit else None
         commit = commit and failure is None
@@ -168,7 +168,11 @@ class Transactions:
         return part
 
     async def write(self, statement: Statement) -> Part:
-        """Run a write in the transaction. With stele.commit_in_parts, commit first if it would not fit."""
+        """Run a write statement in the transaction, and return its result.
+
+        With the setting stele.commit_in_parts, a transaction that would exceed its size limit is committed
+        first, and the write runs in a new transaction.
+        """
         is_full = self._uncommitted.counts["INSERT"] >= PART_ROWS_MAX
         if is_full and self._settings.commits_in_parts and first_word(statement.text) == "INSERT":
             await self._commit_part()  # An attempt that fails would use up numbers of identity columns.

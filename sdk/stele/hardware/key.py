@@ -115,7 +115,7 @@ class HardwareKey(Ed25519PrivateKey):
 
     @property
     def seed(self) -> bytes | None:
-        """Input for derived secrets, like the raw bytes of other keys.
+        """Secret bytes from which to derive other secrets, since the private key cannot be read.
 
         None before `make_seed`.
         """

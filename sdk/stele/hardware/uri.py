@@ -126,7 +126,7 @@ class KeyUri:
 
 
 def _attributes(text: str, separator: str) -> list[tuple[str, bytes]]:
-    """Names and decoded values. Raises KeyUriInvalid."""
+    """Parse a URI's `name=value` attributes, and percent-decode the values. Raises KeyUriInvalid."""
     found = []
     for each in text.split(separator) if text else ():
         name, equals, value = each.partition("=")

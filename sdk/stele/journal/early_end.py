@@ -130,7 +130,7 @@ class EarlyEnd:
     def _place_again(self, name: str, hold: Hold) -> None:
         """Append a block that restores a legal hold which was released to allow an erasure.
 
-        The hold was in force at the import's cut-off block, and may cover more than the erased contents.
+        The hold was in force at the point in time being restored, and may protect other contents too.
         """
         entry, seq = self._newest(name).table.entry, self._last.seq + 1
         terms, salt = self._outline.terms(name, hold)
@@ -149,7 +149,7 @@ class EarlyEnd:
         return self._changed.get(name) or self._outline.change_at(name, self._end_seq)
 
     def _change(self, like: shape.Header, information: shape.Information, entry: TableEntry) -> None:
-        """Append a revision of the catalogue."""
+        """Add a block to the import that sets a table's definition. Its header is modelled on `like`."""
         before = self._newest(entry.name)
         entry = replace(entry, created_seq=table_number(before.table.id), indexes=entry.live_indexes)
         # Every reader gets the catalogue, so its salts need not be secret.

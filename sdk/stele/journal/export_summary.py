@@ -54,7 +54,7 @@ class Erased:
 
     document: Document
     covered: list[Document]
-    """A hold on any of these documents forbids the erasure."""
+    """(table id, key) of each document on which a legal hold would forbid this erasure."""
     revisions: list[_Written] = field(default_factory=list)
 
 
@@ -98,7 +98,7 @@ class ExportSummary:
             self.erased.setdefault(erased_by, Erased(document, covered)).revisions.append(written)
 
     def change_at(self, table: str, seq: int) -> Change:
-        """Return the last catalogue change up to block `seq` for a table name. An id stands for its name."""
+        """Return a table's last catalogue change up to block `seq`. A table id is reduced to its name."""
         changes = self.changes[table_name(table)]
         return changes[bisect_right(changes, seq, key=lambda each: each.seq) - 1]
 
@@ -109,9 +109,10 @@ class ExportSummary:
         return open_hold(hold, shape.canonical(self.change_at(table, hold.id).block.info))
 
     def releases(self, seq: int, end_seq: int) -> Iterator[tuple[Change, Hold]]:
-        """Yield (releasing catalogue change, hold) for the holds that would block the erasure in `seq`.
+        """Yield the holds that an import up to block `end_seq` must release to replay a later erasure.
 
-        These holds were in force at block `end_seq`, and released before block `seq`. Raises RuleBroken.
+        `seq` is the erasure's block. Each item is (catalogue change that released the hold, hold). Raises
+        RuleBroken.
         """
         for table_id, key in self.erased[seq].covered:
             table = self.change_at(table_id, end_seq).table
@@ -137,7 +138,10 @@ class ExportSummary:
         ]
 
     def information(self, seq: int, end_seq: int) -> shape.Information:
-        """Erasure block `seq`'s metadata, without versions after block `end_seq`. Raises RuleBroken."""
+        """Return the metadata of erasure block `seq`, adapted to an import that ends at block `end_seq`.
+
+        Document versions written after `end_seq` are left out of the erasure. Raises RuleBroken.
+        """
         block, (table_id, key) = self.records[seq], self.erased[seq].document
         table, signed = self.change_at(table_id, end_seq).table, block.info.signed
         erasure = cast("shape.Erasure", block.info.erasure)
@@ -161,8 +165,9 @@ class ExportSummary:
     def nearest_ends(self, end_seq: int) -> tuple[int, int]:
         """Find the nearest blocks before and after `end_seq` at which an import can end.
 
-        A truncated import must replay later erasures of the contents that it includes. It can end only at a
-        block whose approval rules and holds are satisfied by the signatures in the export.
+        A truncated import must replay later erasures of the contents that it includes. The approval rules and
+        holds in force at its last block may require signatures for that. If the export lacks those
+        signatures, the import cannot end at that block.
         """
         refused = []
         for seq in self.erased.keys() & self.records.keys():

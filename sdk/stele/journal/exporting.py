@@ -1,7 +1,8 @@
 """Export a journal to a file.
 
 A revision that is erased during the export has neither content nor an erasure in the file, so an import would
-fail. The export is therefore extended by the later blocks, and such a revision gets its erasure's number.
+fail. The export is therefore extended by the later blocks, and such a revision is marked with the number of
+the block that erased it.
 """
 
 from __future__ import annotations
@@ -141,9 +142,10 @@ def _warn_of_lost_blocks(file: str, head: ExportHead, observer: Observer) -> Non
 def _repeat_encrypted(
     journal: BlockingLedger, file: str, recipients: Recipients, observer: Observer
 ) -> tuple[int, int]:
-    """Redo an encrypted export under a temporary key, add concurrent erasures, and encrypt it to `file`.
+    """Repeat an encrypted export so that it includes the erasures made while it runs.
 
-    This process cannot decrypt `file` itself. Returns (revisions with content withheld, next block number).
+    That requires rereading the export, and this process cannot decrypt `file`. So a draft is encrypted with a
+    temporary key, and then re-encrypted. Returns (revisions with content withheld, next block number).
     """
     own, identities = temporary_keys()
     with TemporaryDirectory(dir=Path(file).parent) as folder:
@@ -274,7 +276,7 @@ class LateErasures:
                 self._found[erasure.table, erasure.key].append((block.header.seq, erasure))
 
     def marked(self, line: bytes) -> bytes:
-        """Return an exported block, with `erased` (a block number) set on revisions erased since."""
+        """Return a block's line with the erasing block's number on revisions erased during the export."""
         block = _decoded(line, _Block)
         withheld = [each for each in block.revisions if each.is_withheld]
         for revision in withheld:

@@ -139,7 +139,7 @@ def import_export(
 
 
 def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> EarlyEnd | None:
-    """Resolve `until` to an EarlyEnd, or to None for the whole file.
+    """Prepare to cut the export off at the block or time `until`. Returns None if neither is set.
 
     Raises InputError and Conflict unless the file can be imported that far.
     """
@@ -170,9 +170,10 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
 
 
 def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Iterator[bytes]:
-    """Yield the lines; raise Conflict if an interrupted import chose another last block.
+    """Yield the lines; raise Conflict if the import being resumed had a different cut-off point.
 
-    This shows in the `size` blocks already imported: their `erased` block numbers differ from the lines'.
+    Replayed erasures are numbered from the cut-off point. So the check compares the `erased` block numbers in
+    the lines with those in the `size` blocks already imported.
     """
     for line in lines:
         block = _decode(line)
@@ -209,11 +210,11 @@ def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
 
 
 def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
-    """Prove that the ledger has the block with the header `last`, and only seals after it.
+    """Verify that the imported ledger equals the export, whose final block has the header `last`.
 
-    A header has the hash of the block before it, so this covers the whole file. Replicas cosign only
-    a finished import, with all its blocks and contents, so a node cannot hide any behind an old checkpoint.
-    Raises VerificationFailed, Conflict, Unavailable.
+    Blocks are hash-chained, so one header confirms all earlier blocks. Only seals, which write no data, may
+    follow it. Replicas cosign only a finished import, so a node cannot conceal blocks or contents by showing
+    an old checkpoint. Raises VerificationFailed, Conflict, Unavailable.
     """
     seq, advice = last["seq"], "Keep the original ledger"
     try:
@@ -345,8 +346,8 @@ def _seq_at(lines: Iterator[bytes], until_us: int) -> int:
 def chunks(lines: Iterator[bytes], size: int, last_seq: int | None) -> Iterator[tuple[bytes, int]]:
     """Batch the blocks that the cluster lacks. Yields each request body and its last block's number.
 
-    The cluster's own last block comes first, which shows whether the others fit. If the cluster lacks no
-    block, only the last block is sent.
+    The cluster already has `size` blocks. The last of them is sent again, so that the cluster can check that
+    the export continues its journal. If no block is lacking, only the import's final block is sent.
     """
     pending: list[bytes] = []
     known = b""

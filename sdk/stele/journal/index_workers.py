@@ -24,7 +24,7 @@ from stele.verify.index_replay import IndexReplay, ReplayedTree, TreeChanges
 WORKERS_MAX = 8
 
 BACKLOG_ENTRIES_MAX = 20_000
-"""Up to this many entries are handled in the verifier's process: starting a worker takes as long."""
+"""Up to this many index entries are processed without a worker process, whose start would cost as much."""
 
 _PIPE_SIZE_BYTES = 1 << 20
 """The buffer size of a worker's pipe, if the OS allows setting it. It bounds the queued tasks."""
@@ -34,7 +34,10 @@ _READY = b"ready\n"
 
 
 class _Task(msgspec.Struct, array_like=True):
-    """Change a tree and compare its root, if one is given. Without `changes`, delete the tree."""
+    """A worker's task: apply `changes` to index tree number `tree`, or delete it if they are None.
+
+    If `root` is set, the tree's new root hash must equal it.
+    """
 
     number: int
     tree: int
@@ -44,7 +47,10 @@ class _Task(msgspec.Struct, array_like=True):
 
 
 class _Failure(msgspec.Struct, array_like=True):
-    """A worker's first failed task. `roots` is (expected, found), or None for the file error in `what`."""
+    """A worker's first failed task.
+
+    For a hash mismatch, `roots` is (expected, found). For a file error it is None, and `what` is the message.
+    """
 
     number: int
     what: str
@@ -77,7 +83,7 @@ class IndexWorkers:
     """
 
     def __init__(self, cores: int) -> None:
-        """Plan the worker processes: one core stays for the verifier, and an index uses at most one."""
+        """Set up at most `cores` - 1 workers, to leave the verifier a core. An index uses one worker."""
         self._workers = [_Worker() for _ in range(min(cores - 1, WORKERS_MAX) if find_interpreter() else 0)]
         self._trees, self._tasks = count(), count()
         self._unused: list[int] = []
@@ -164,7 +170,7 @@ class _Worker:
                 pass
 
     def _start(self) -> None:
-        """Start the process. If that is not possible, the work stays in this one."""
+        """Start the worker process. If that fails, its tasks run in the calling process."""
         self._is_started = True
         with suppress(OSError):
             # In its own session it gets no Ctrl-C. It ends with its input, even if this process is killed.

@@ -134,7 +134,10 @@ class _Mover:
         """The number of blocks in the copy."""
 
     def check(self) -> str:
-        """Check both clusters and their policies. Returns the state of the move."""
+        """Check that both clusters allow the move and match their trust policies.
+
+        Returns the move's state: "live" (not begun), "paused", "committed" or "moved".
+        """
         if self.destination == _identity(self._source):
             raise Conflict("source and target are the same cluster: give the other one's addresses with --to")
         info = self.original.info()
@@ -157,7 +160,10 @@ class _Mover:
         return state
 
     def check_deletable(self, consent: Callable[[str], bool] | None) -> None:
-        """Raise Conflict if a rule will keep the source from being deleted, as `move_ledger` describes."""
+        """Raise Conflict if a table's rule would prevent deleting the original ledger after the move.
+
+        For a retention rule, `consent` gets a description and may accept it; if it is None, this only warns.
+        """
         lasting = next(self._keeping_rules(), None)
         if not (rule := lasting or self._longest_retention()):
             return

@@ -123,7 +123,10 @@ class SpilledStore(Store):
 
 
 def spilled_store(file: SpilledPages | None = None) -> SpilledStore:
-    """A store for one replay, with the budget that the environment sets. Raises InputError."""
+    """Create a store for verifying a journal, which spills to disk above a memory limit.
+
+    The environment variable named by BUDGET_VARIABLE sets the limit. Raises InputError.
+    """
     text = os.environ.get(BUDGET_VARIABLE) or str(_BUDGET_MB)
     if not text.isdecimal():
         raise InputError(f"{BUDGET_VARIABLE} must be a whole number of megabytes, not {text!r}")

@@ -35,7 +35,7 @@ _OTHER_KEYS = (
 )
 
 OnBlock = Callable[[bytes], None]
-"""Gets the line of each block after its own checks. The blocks are proved only when verification succeeds."""
+"""Callback for each block's JSON line. Do not trust the blocks until the whole journal has been verified."""
 
 
 def present_checkpoint(ledger: BlockingLedger, warn: Warn = log_warning) -> SignedCheckpoint:

@@ -25,9 +25,10 @@ def plain_pem(content: bytes) -> bytes:
 
 @contextmanager
 def openssl_file(path: Path) -> Iterator[Path]:
-    """The path of a PEM file for OpenSSL, which is that of a copy in memory if OpenSSL cannot read the file.
+    """Context manager: yield a path from which OpenSSL can read the PEM file.
 
-    Such a copy needs Linux with /proc. Raises OSError and NotText.
+    If the file needs cleaning up or is a pipe, the path leads to a copy in memory. Such a copy needs Linux
+    with /proc. Raises OSError and NotText.
     """
     # Not os.memfd_create, which a Python built with old headers lacks, such as conda-forge's.
     libc = ctypes.CDLL(None, use_errno=True) if _OPEN_FILES.is_dir() else None

@@ -39,9 +39,9 @@ class Reloaded(Generic[Made]):
         *,
         invalid: type[Exception],
     ) -> None:
-        """Call `load` for the first time.
+        """Load a value from `files` by calling `load`, which is called again when the files change.
 
-        On each reload, `admit(new, current)` may raise `invalid` to keep the current result.
+        On each reload, `admit(new, current)` may raise the exception `invalid` to keep the current value.
         """
         self._files = files
         self._load = load

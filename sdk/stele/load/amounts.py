@@ -43,7 +43,7 @@ _tokens = re.compile(r"[^\W\d]+(?:[$¥]|\.)?|[^\s\u200e\u200f\u202a-\u202e]").fi
 
 
 class Amount(NamedTuple):
-    """The parts of an amount."""
+    """An amount of money as text, split into digits, sign and currency."""
 
     digits: str
     """The digits, with their decimal mark and thousands separators."""
@@ -107,7 +107,10 @@ class Notation(NamedTuple):
     has_credits: bool = False
 
     def including(self, amounts: Iterable[Amount]) -> Notation:
-        """This notation, updated with the currency and CR marks of `amounts`. The first currency wins."""
+        """Return a copy that also records the currency of `amounts`, and whether any is marked CR (credit).
+
+        The first currency seen is kept.
+        """
         currency, has_credits = self
         for each in amounts:
             currency, has_credits = currency or each.currency, has_credits or each.sign == "CR"

@@ -19,7 +19,7 @@ from stele.rules.declaration import Field
 from stele.rules.values import Unfit, stored_value
 
 DecimalMark = Literal[".", ",", "unknown"]
-"""The point or comma in numbers; unknown if the file's form suggests a comma and the user did not say."""
+"""The decimal separator. "unknown": the user gave none, and the file hints that it may be a comma."""
 
 EMPTY_TEXT = "\ud800"
 """A sentinel for a cell that holds an empty string, since "" means a cell without a value.
@@ -31,7 +31,7 @@ TIMESTAMP = Field("TIMESTAMP")
 _EXPONENT_FROM = 1e21
 """The magnitude from which canonical JSON writes numbers with an exponent.
 
-Numbers between INTEGER_MAX and this value cannot be written.
+Smaller numbers above INTEGER_MAX would appear as integers outside the safe range, so they are refused.
 """
 
 is_numeral = re.compile(
@@ -122,7 +122,7 @@ def digits_of(
 
 
 def with_point(text: str, decimal_mark: str | None) -> str:
-    """A number with JSON's decimal point, and without marks between thousands; "" if these are wrong."""
+    """Normalize a number's separators, as in "1.234,5" to "1234.5". Returns "" for a misplaced point."""
     whole, *fraction = text.split(decimal_mark or ".")
     if _THOUSANDS[decimal_mark](whole):
         whole = re.sub("[^0-9+-]", "", whole)

@@ -72,7 +72,7 @@ def _has_few_decimals(field: Field) -> bool:
 
 
 class Chooser:
-    """Chooses the types of one file's columns, and collects what may surprise the user."""
+    """Chooses the types of one file's columns, and collects warnings about doubtful choices."""
 
     def __init__(
         self,
@@ -204,7 +204,10 @@ class Chooser:
         return Column(profile.name, kind, "held", mark)
 
     def _given(self, profile: Profile, kind: ColumnType) -> Column:
-        """Make a Column of type `kind`, from the file's own schema. Use text if the cells require it."""
+        """Make a Column with the type `kind` that the file itself declares, as Parquet does.
+
+        Falls back to text for times that are in UTC or have no known zone, and integers that may be codes.
+        """
         name = profile.name
         if kind == "time" and profile.zoneless is not None and self._options.timezone is None:
             self._noticed["zoneless"].append(profile)

@@ -43,7 +43,7 @@ _ABSENT = object()
 
 
 class Column(NamedTuple):
-    """How a column is converted. A declared `field` replaces the `type`."""
+    """How a column's cells are converted: by the table's declared `field` if set, else by `type`."""
 
     name: str
     type: ColumnType
@@ -61,7 +61,7 @@ class Column(NamedTuple):
         return self.type == "text" if self.field is None else self.field.type == "STRING"
 
     def stored_among(self, cells: Iterable[str]) -> Iterable[str]:
-        """The cells that have the stored form of a declared field, and so need no conversion."""
+        """Return the cells that need no conversion, being spelled exactly as the ledger stores them."""
         if self.field is None or self.date_format is not None:
             return ()
         is_plain = self.decimal_mark in (None, ".") and not self.notation.has_credits

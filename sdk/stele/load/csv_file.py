@@ -40,9 +40,10 @@ def delimiter_of(given: str) -> str:
 def read_table(
     source: Source, options: LoadOptions, known: Collection[str], sift: Sift, refuse: Refuse
 ) -> Table:
-    """Read a table. `known` are the names that its header is likely to have.
+    """Read a CSV file as a Table. `known` are the names that its header is likely to have.
 
-    Raises InputError for malformed CSV; refuses rows of another width.
+    `sift` blanks rows that are not data, such as totals. Rows with the wrong number of cells are reported to
+    `refuse`. Raises InputError for malformed CSV.
     """
     csv.field_size_limit(CELL_SIZE_CHARACTERS_MAX)
     name = source.name

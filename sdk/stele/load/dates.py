@@ -16,7 +16,7 @@ _words = re.compile("[A-Za-z]+").findall
 
 
 class DateFormat:
-    """A format of strptime, which also obeys AM, PM and the names of zones."""
+    """Parses dates by a strptime format. Unlike strptime, it applies PM to %H, and applies zone names."""
 
     def __init__(self, form: str, zone: tzinfo | None) -> None:
         """Check the strptime format `form`.

@@ -78,14 +78,14 @@ class Profile:
         self.dates = None if dates is None else DateCells(dates)
         self.notation = Notation()
         self.has_amounts = False
-        """Whether any cell is a number or an amount."""
+        """Whether any cell is a plain number or an amount of money, such as $1,076.00."""
         self.has_values = False
         self.odd: str | None = None
         """An example of a cell that forces a mostly numeric column to be loaded as text."""
         self.long: str | None = None
         """The first cell found in the column whose number a float cannot represent, if any."""
         self.zoneless: str | None = None
-        """A time without a zone, from the column's first cells."""
+        """An example of a time without a time zone among the column's first cells, or None."""
         self._mark = mark
         """The decimal mark of --decimal. Becomes None once a cell is not a number with that mark."""
         self.are_truths = True

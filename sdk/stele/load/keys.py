@@ -21,9 +21,9 @@ class RecordRefused(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class KeyRule:
-    """A template for keys.
+    """A template that builds a document's key from its fields.
 
-    Texts and fields alternate, beginning and ending with a text.
+    `parts` alternates literal text and field names: "car-{id}" is ("car-", "id", "").
     """
 
     parts: tuple[str, ...]

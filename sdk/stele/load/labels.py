@@ -43,7 +43,7 @@ class Label(IntEnum):
 
     NONE = 0
     NAME = 1
-    """Probably a name, such as "Total Energies" or "Balance transfer"."""
+    """Resembles the label of a total, but is probably data: "Total Energies", "Balance transfer"."""
     LIKELY = 2
     """Probably a total, such as "Account Total" or "Balance"."""
     PLAIN = 3

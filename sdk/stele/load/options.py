@@ -1,4 +1,4 @@
-"""How to read a file. The options are the flags of `stele bulk`, as messages spell them."""
+"""Options for reading an input file. Error messages call them by their flags in `stele bulk`."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class LoadOptions:
     """Key from several fields, such as "{carrier}-{flight}"; {#} is the number of the record from 1."""
 
     replace: bool = False
-    """Let keys with {#} replace other documents, such as those of an earlier file."""
+    """Let keys made from the record number, {#}, replace existing documents, such as an earlier file's."""
 
     delimiter: str | None = None
     """Delimiter of CSV cells: a character, or tab. By default detected in the file."""
@@ -86,7 +86,7 @@ class LoadOptions:
     """Column to load as numbers, in any notation: 3.10 is 3.1."""
 
     decimal: Literal[".", ","] | None = None
-    """Decimal mark of the file's numbers. With a comma, 1.234,5 is 1234.5; with a point, 1,234.5 is."""
+    """Decimal mark of the file's numbers: a comma for 1.234,5, or a point for 1,234.5."""
 
     boolean: tuple[str, ...] = ()
     """Column to load as true and false."""
@@ -173,7 +173,7 @@ DEFAULTS = LoadOptions()
 
 
 def format_of(file: str, given: BulkFormat | None) -> tuple[BulkFormat, str]:
-    """The format of a file and its usual delimiter, by its name unless it is given."""
+    """Return (format, default delimiter) for the file's extension. `given` overrides the format."""
     suffix = PurePath(file.lower().removesuffix(".gz")).suffix
     delimiter = "\t" if suffix in {".tsv", ".tab"} else ","
     return given or ("csv" if suffix in {".csv", ".tsv", ".tab"} else "ndjson"), delimiter

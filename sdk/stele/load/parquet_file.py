@@ -1,4 +1,4 @@
-"""Read Parquet with pyarrow, a batch at a time. Values become cells with all their digits."""
+"""Read Parquet with pyarrow, a batch at a time. Values are converted to text without rounding."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ _BATCH_SIZE_BYTES = 16 * 1024 * 1024
 _EPOCH = datetime(1970, 1, 1)
 _DECIMALS = {"s": 0, "ms": 3, "us": 6, "ns": 9}
 _EXTENSIONS = {"arrow.uuid", "arrow.bool8", "arrow.json"}
-"""The extension types whose meaning is kept."""
+"""The Arrow extension types that the loader understands. Others are loaded as their storage type."""
 _NOT_FINITE = {"nan": "NaN", "-nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 _Convert = Callable[[Any], Any]
@@ -110,7 +110,7 @@ class _Column:
         return list(map(_cell, values))
 
     def _reader(self, kind: Any) -> tuple[Any, _Convert]:
-        """The type to cast to, and the function that makes JSON values of the result."""
+        """For Arrow type `kind`, return (type to cast the column to, converter of cast values to JSON)."""
         types = pa.types
         if isinstance(kind, pa.BaseExtensionType):
             if kind.extension_name == "arrow.uuid":

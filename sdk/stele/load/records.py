@@ -75,7 +75,7 @@ class Records:
         self._rule: KeyRule | None = None
         self._target, self._zone = _NO_TARGET, options.zone()
         self.reasons: dict[int, str] = {}
-        """Why the first records were refused before they were sent, by their numbers from 1."""
+        """Maps record numbers (from 1) to why the client rejected them. Only the earliest are kept."""
         self.inferred: tuple[str, ...] = ()
         """The inferred column types, such as "price=number", to pass as `inferred` when repeating the load.
 
@@ -159,7 +159,7 @@ class Records:
         return declaration
 
     def refusals(self, report: BulkReport) -> list[Refusal]:
-        """The refusals of a load, with the reasons for records that were not sent."""
+        """Return the report's rejected records, with the client's own reason where it rejected them."""
         return [
             replace(
                 each, problem=replace(each.problem, detail=self.reasons.get(each.line, each.problem.detail))
@@ -219,7 +219,10 @@ class Records:
         return value
 
     def _stored(self, text: bytes, declaration: Declaration) -> dict[str, Any] | None:
-        """The checked document of a JSON record in its stored form. Raises ValueError."""
+        """Parse a JSON record, convert its fields to the declared types, and check the table's constraints.
+
+        Returns None for an empty record, a deletion, or a write to another table. Raises ValueError.
+        """
         document = self._document_in(text, self._target)
         if document is None:
             return None
@@ -295,7 +298,7 @@ class Records:
             return self._refused(number, "is nested too deeply")
 
     def _table_lines(self, source: Source) -> Iterator[Line]:
-        """Rows as documents with typed columns. Without a key rule, the server generates keys."""
+        """Yield a bulk load line for each row. Without a key template, the server generates the keys."""
         records = TableRecords(source, self._options, self._target, self._rule, self._warn)
         self._rule = records.rule
         records.check()

@@ -28,16 +28,16 @@ Row = tuple[int, list[str]]
 """The line in which a row begins, and its cells. An empty row has none."""
 
 Sift = Callable[[Iterator[Row], Sequence[str], str | None], Iterator[Row]]
-"""Empties the rows that are not records. It also gets the names of the columns, and the delimiter."""
+"""A filter that blanks rows that are not data, such as totals. Takes (rows, column names, delimiter)."""
 
 _Line = TypeVar("_Line")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Table:
-    """A table with named columns, and rows of equal width.
+    """An input file's table, with named columns and rows of equal width.
 
-    An empty row between others has empty cells, and is refused as EMPTY_ROW.
+    A blank row between data rows stays in `rows`, as empty cells. It is reported with the reason EMPTY_ROW.
     """
 
     name: str
@@ -48,14 +48,14 @@ class Table:
     types: Mapping[str, ColumnType] = field(default_factory=dict)
     """The types that the file gives its columns."""
     mixed: Collection[str] = ()
-    """The columns of a sheet that have amounts as text beside other cells."""
+    """The spreadsheet columns in which some amounts are stored as text, and other cells are not text."""
     fields: Mapping[str, Field] = field(default_factory=dict)
     """The declarations that the file's schema implies."""
     notices: Sequence[str] = ()
     lines: Sequence[int] = ()
 
     def place(self, number: int) -> str:
-        """Where a record that was read recently begins."""
+        """Return "line N" or "row N" for a record. Valid only for the last PLACES_KEPT records read."""
         line = self.lines[number % PLACES_KEPT] if self.lines else number
         return f"row {line}" if self.delimiter is None else f"line {line}"
 
@@ -68,9 +68,10 @@ def table_of(
     sift: Sift,
     delimiter: str | None = None,
 ) -> Table:
-    """A table from rows that begin with a header.
+    """Build a Table from rows that begin with a header. Raises InputError.
 
-    Raises InputError; refuses rows of another width.
+    `sift` blanks rows that are not data, such as totals. Rows with the wrong number of cells are reported to
+    `refuse`.
     """
     first = next((row for row in rows if row[1]), None)
     if first is None:

@@ -92,7 +92,7 @@ def extent(row: Sequence[str]) -> int:
 
 
 def _fits_records(cells: Sequence[Sequence[str]], place: int) -> bool:
-    """Whether a row has as many names as most rows below it have cells."""
+    """Whether row `place` could be the header: its width fits the next row and half of those below."""
     width, below = extent(cells[place]), cells[place + 1 : place + 1 + _RECORDS_COMPARED]
     fits = [extent(row) <= width <= len(row) for row in below]
     return all(fits[:1]) and sum(fits) * 2 >= len(fits)

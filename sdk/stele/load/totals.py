@@ -18,7 +18,7 @@ _PORTION_ROWS = 500
 _FOOTER_ROWS_MAX = 50
 _ROWS_NAMED_MAX = 20
 _SMALL_MAX = 99
-"""The largest sum that an ordinary row often equals by chance, as in the rows 1, 1, 2."""
+"""Up to this value, a cell that equals the sum of the cells above may be a coincidence, as in 1, 1, 2."""
 
 _ID_DIGITS_MIN = 4
 _ROUND_DIGITS_MAX = 2
@@ -87,7 +87,7 @@ class _Judge:
         return [place for place in self._others if not row[place] and self._filled[place] >= count]
 
     def _is_id(self, place: int) -> bool:
-        """Whether the last record has a date or an id in column `place`, rather than a text."""
+        """Whether the previous data row's cell in column `place` starts with a digit, like a date or id."""
         return self._above[place][:1].isdigit()
 
     def _is_total(self, row: list[str], numbers: list[float], size: int, sums: list[float]) -> bool:
@@ -123,7 +123,10 @@ class _Judge:
         return bool(gaps) and any(numbers) and not (whole or is_instalment or (figures and is_round))
 
     def _is_doubted(self, row: list[str], numbers: list[float], label: Label) -> bool:
-        """Whether a row may be a total: it lacks the records' text, date or id, or is nearly their sum."""
+        """Whether a row may be a total.
+
+        Such a row lacks the text, date or id that data rows have, or is close to the sum of the rows above.
+        """
         gaps, texts = self._gaps(row, 2), [row[place] for place in self._others]
         if texts and not any(texts) and not row[0]:
             return True
@@ -136,7 +139,7 @@ class _Judge:
 
 
 class _Found:
-    """Counts rows, and keeps the first ones and the last for a message."""
+    """Counts rows that are or may be totals, and keeps the first few and the last to cite in a warning."""
 
     def __init__(self) -> None:
         self.count = 0

@@ -8,11 +8,11 @@ DIGITS_SHOWN = 15
 """The precision of spreadsheets. Further digits of a formula's result are noise, as in 0.1 + 0.2."""
 
 _ERROR_SHARE_MAX = 1e-12
-"""The tolerated rounding error, relative to the largest operand. It allows for a long running balance."""
+"""The tolerated float error in a formula's result, relative to its largest input; enough for long sums."""
 
 _DECIMALS = (2, 3, 4)
 _ZEROS_MIN = 4
-"""Digits count as float error only after this many zeros beyond an amount's decimals, as in 1.2500003."""
+"""How many zeros must precede trailing digits for these to count as float error: 1.2500003 is 1.25."""
 
 _REMAINDER_BITS_MAX = 40
 """The limit of significant bits up to which a tiny value counts as a rounding error.

@@ -15,7 +15,7 @@ from stele.wire.errors import Invalid, SteleError
 
 _RECIPIENTS = "STELE_BACKUP_RECIPIENTS"
 _OF_A_CLUSTER = ("STELE_POLICY", "STELE_VERIFIER_KEY", "STELE_TOKEN", "STELE_CA_FILE", "STELE_CERTIFICATE")
-"""Prefixes of the variables that commands read, and that `stele.open` ignores."""
+"""Prefixes of the CLI's environment variables for connecting to a cluster. `stele.open` ignores them."""
 
 _logger = logging.getLogger("stele.backup")
 

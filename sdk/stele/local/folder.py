@@ -19,15 +19,15 @@ USERS = "users"
 LOG = "node.log"
 
 START_TIMEOUT_S = 60.0
-"""How long a user waits for a node that starts or ends."""
+"""How long a client waits for the folder's server process to start up or shut down."""
 POLL_S = 0.01
 
 READY = b"ready"
-"""What the launcher reports if the socket serves. Any other report is the reason why it does not."""
+"""Sent by launcher.py when the server accepts connections. Any other message describes a failure."""
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """What never changes in a folder. `ledger` is the default ledger, and `policy` has the public keys."""
+    """A local folder's permanent settings: cluster name, default ledger, and public keys (`policy`)."""
 
     cluster: str
     ledger: str

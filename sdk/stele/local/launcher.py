@@ -1,8 +1,8 @@
-"""The process that becomes a folder's node, unless another process does.
+"""Start the server for a local ledger's folder in this process, unless another process serves it.
 
-Arguments: the descriptor of the folder, the name of the ledger to create or "", and "convert" or "".
-Standard input is a socket, on which it reports READY or an error. It imports the server only once it has the
-lock, so that many users can open a folder at once.
+Arguments: the folder's file descriptor; the name of the ledger to create, or ""; and "convert" to upgrade the
+folder's storage format, or "". Standard input is a socket, on which the process reports READY or an error. It
+imports the server only once it has the lock, so that many clients can open a folder at once.
 """
 
 from __future__ import annotations

@@ -56,7 +56,7 @@ class FolderUser:
         return other
 
     def pauses_until_unused(self, timeout_s: float) -> Iterator[float]:
-        """Yield seconds to sleep until the folder has neither a node nor a user. Then close."""
+        """Yield seconds to sleep until no server or client has the folder open. Then close this object."""
         deadline_s = time.monotonic() + timeout_s
         with closing(self), self._explained("it is not safe to copy"):
             self._identity()

@@ -1,4 +1,4 @@
-"""Give a new period the definitions of the previous one. Each step is idempotent."""
+"""Copy tables, rules and grants to the ledger for the next day, month or year. Each step is idempotent."""
 
 from __future__ import annotations
 
@@ -105,9 +105,10 @@ def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
 
 
 def _like(source: BlockingLedger, declaration: Declaration) -> str | None:
-    """The `like` argument for copying a table: the source's name, or None if the definition suffices.
+    """Return the ledger whose table the server must copy, or None if sending `declaration` is enough.
 
-    Older nodes refuse `like`, so it is sent only for fields that a definition cannot fully express.
+    This is the `like` option of table creation. Older nodes refuse it, so it is sent only for fields that a
+    definition cannot fully express.
     """
     is_stated = all(each.with_note("mirrors") == each.released_form for each in declaration.fields)
     return None if is_stated else source.name
@@ -144,10 +145,10 @@ def _compare(table: TableInfo, copy: TableInfo, source: str, target: BlockingLed
 def _copy_retention(
     source: BlockingLedger, target: BlockingLedger, table: str, keep_days: int | None, reset_days: int | None
 ) -> None:
-    """Copy a table's retention rule to the next period, without shortening `target`'s retention.
+    """Copy a table's retention rule to the next ledger of a series, never shortening `target`'s rule.
 
-    A source retention that equals `reset_days` is not copied; this implements --reset-retention.
-    `Plan` separately applies `keep_days`, the retention of the whole series.
+    A retention of exactly `reset_days` is not copied; this implements --reset-retention. `keep_days`, the
+    minimum for all tables of the series, needs no copying, because `Plan` applies it separately.
     """
     rules, present = source.retention(table, verify=False), target.retention(table, verify=False)
     inherited_days = keep_days if reset_days and rules.keep_days == reset_days else rules.keep_days

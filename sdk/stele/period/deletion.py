@@ -28,9 +28,12 @@ from stele.verify.errors import VerificationError
 from stele.verify.export import ExportReport
 
 _DRAFTS = re.compile(r"\.(?P<stem>[^.]+\.\w+)\..*")
-"""The temporary folders of releases up to 0.5.0."""
+"""Matches the temporary folders that releases up to 0.5.0 may have left among the exports."""
 _NO_EXPORT = "nowhere"
-"""The placeholder export name for a lost ledger. Version 0.4.0 requires a name if exports are enabled."""
+"""The export name in the deletion record of a ledger that went missing, and so has no export.
+
+Version 0.4.0 requires a name in that record if exports are enabled.
+"""
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from stele.common.place import Place
 from stele.period.records import Series
 
 EXPORT_NAME = re.compile(r"(?P<stem>[^.]+\.\w+)\.(?P<size>\d+)(\.(?P<root>\w{32}))?\.ndjson\.gz(\.age)?")
-"""An export's file name: period, ledger id, number of blocks, and half of the root, which 0.4.0 omits."""
+"""Matches LEDGER.ID.BLOCKS.ROOT.ndjson.gz. ROOT is 32 hex digits of the root hash; 0.4.0 omits it."""
 
 
 class ExportFolder(Place):

@@ -44,7 +44,7 @@ class SeriesHold:
     def place(self, period: BlockingLedger, table: str, warn: Callable[[str], None] = lambda _: None) -> Hold:
         """Copy this hold to `table` in the ledger `period`.
 
-        Warnings are ignored by default, because most ledgers have no document with the held key.
+        By default warnings are discarded: in most ledgers of a series, a hold matches no document.
         """
         return period.place_hold(
             table,
@@ -80,7 +80,7 @@ def series_holds(client: BlockingClient, series: str) -> list[SeriesHold]:
 
 
 def table_ids(period: BlockingLedger) -> list[str]:
-    """The tables of a period, including dropped tables."""
+    """Return the ids of a ledger's tables, including dropped tables but not system tables."""
     return [table.id for table in inventory_of(period).tables if not table.system]
 
 
@@ -91,7 +91,7 @@ def holds_in(period: BlockingLedger) -> list[Hold]:
 
 
 def missing_holds(period: BlockingLedger, holds: Sequence[SeriesHold]) -> list[tuple[SeriesHold, str]]:
-    """The series-wide holds that are not yet placed in a period, each with the id of its table."""
+    """Return (hold, table id) for each of `holds` that a table of the ledger `period` still lacks."""
     if not holds:
         return []
     present = holds_in(period)

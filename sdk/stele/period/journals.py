@@ -48,7 +48,7 @@ class Tally:
         """The time of the last change from `from_seq` on, in any table but those of index root hashes."""
         self.erasures = 0
         self.erased: list[tuple[datetime, datetime]] = []
-        """When contents were written and erased, for each erasure in a table without expiry."""
+        """(time written, time erased) for each erasure, except in tables that erase automatically."""
         self._awaited: dict[int, datetime] = {}
         self._expiring: set[str] = set()
 

@@ -34,7 +34,10 @@ class Overtaken(Exception):
 
 
 def refuse_erased(ledger: str, count: int) -> None:
-    """Raise VerificationFailed for erased records in a list of periods: they could hide a period."""
+    """Raise VerificationFailed because records were erased from the ledger that lists a series' ledgers.
+
+    Erasing a record could conceal that a ledger ever existed.
+    """
     raise VerificationFailed(
         f"{count} of the records in {ledger} were erased, so the series cannot go on: see "
         "stele period verify, and begin another series"
@@ -57,7 +60,10 @@ class SeriesList:
         return self.series.settings
 
     def read(self) -> Series:
-        """Reload `series`. Raises NotFound without a list, and VerificationFailed for erased records."""
+        """Reload `self.series` from the ledger that lists the series' settings and ledgers.
+
+        Raises NotFound if that ledger is missing, and VerificationFailed for erased records.
+        """
         documents = self._ledger.scan(RECORDS_TABLE, on_erased=partial(refuse_erased, self._ledger.name))
         self.series = series_of(self.series.name, documents)
         return self.series
@@ -78,7 +84,7 @@ class SeriesList:
             self._ledger.create_table(table, write_once=True)
 
     def exists(self) -> bool:
-        """Read the list, and return False if its ledger or table is missing."""
+        """Reload the series' records. Return False if the ledger or table that stores them is missing."""
         try:
             self.read()
         except NotFound:
@@ -86,7 +92,10 @@ class SeriesList:
         return True
 
     def confirm(self, own_records: int = 0) -> None:
-        """Read the list again. Raises Overtaken if another run has appended a record."""
+        """Reload the series' records, and raise Overtaken if another process has appended any.
+
+        `own_records` is the number that this process has appended since the last read.
+        """
         expected = self.series.record_count + own_records
         if self.read().record_count != expected:
             raise Overtaken

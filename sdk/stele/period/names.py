@@ -59,7 +59,7 @@ def is_period_name(series: str, unit: Unit, name: str) -> bool:
 
 
 def scheduled_end(name: str) -> tuple[str, datetime] | None:
-    """The series of a period, and the end of its day, month or year. None for any other name."""
+    """Parse a ledger name like "audit-2027-02" into ("audit", end of that month); None without a date."""
     if (suffix := re.search(f"-({_DATE})$", name)) is None:
         return None
     year, *rest = map(int, suffix[1].split("-"))
@@ -75,7 +75,7 @@ def scheduled_end(name: str) -> tuple[str, datetime] | None:
 
 
 def list_name(series: str) -> str:
-    """The name of the permanent ledger that records the periods."""
+    """The name of the permanent ledger that lists a series' daily, monthly or yearly ledgers."""
     return series + LIST_SUFFIX
 
 
@@ -86,7 +86,7 @@ def periods_among(series: str, ledgers: Iterable[LedgerInfo]) -> list[LedgerInfo
 
 
 def is_open(ledger: LedgerInfo) -> bool:
-    """Whether a ledger accepts writes. Rotation blocks them with a quota before and after its period."""
+    """Whether a ledger accepts writes. Past and future ledgers of a series are closed by a tiny quota."""
     return ledger.quota_size_bytes != CLOSED_QUOTA_SIZE_BYTES
 
 

@@ -20,7 +20,7 @@ _ROTATION_DELAY_MAX = timedelta(hours=3)
 
 
 class Change(NamedTuple):
-    """A pending request that protects a ledger. `text` describes it, as in "set deletion protection"."""
+    """A planned change to a ledger: `apply` makes it, and `text` is like "set deletion protection"."""
 
     text: str
     apply: Callable[[], object]
@@ -87,7 +87,7 @@ def warn_of_long_retentions(
 ) -> None:
     """Warn of tables in the ledger `period` that forbid erasure for longer than `settings` require.
 
-    Stele 0.4.0 may have set a table's retention to the number of days after which the ledger is deleted.
+    This detects rotations by Stele 0.4.0, which used the whole ledger's lifetime as each table's retention.
     """
     ledger, days = client.ledger(period), settings.keep_days or 0
     for table in ledger.tables() if days > settings.retention_days else ():

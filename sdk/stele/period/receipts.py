@@ -52,7 +52,10 @@ def with_period(period: str, row: Any) -> dict[str, Any]:
 
 
 def verify_list(name: str, receipts: Sequence[msgspec.Raw], policy: TrustPolicy) -> Series:
-    """The series that the `records` of a receipt prove. Raises VerificationError."""
+    """Verify the receipts of all records that describe a series, and return that Series.
+
+    The last receipt must prove that no further record exists. Raises VerificationError.
+    """
     reports = [verify_receipt(bytes(each), policy) for each in receipts]
     records: list[_Record] = []
     for number, report in enumerate(reports):

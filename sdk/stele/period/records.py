@@ -41,7 +41,7 @@ class Settings(_Record, frozen=True):
 
     @property
     def retention_days(self) -> int:
-        """How long no document may be erased."""
+        """For how many days after a write its content is protected from erasure."""
         return (self.keep_days or 0) if self.erasable_after_days is None else self.erasable_after_days
 
     def may_follow(self, former: Settings) -> bool:
@@ -143,7 +143,10 @@ class Series:
     retentions: list[tuple[datetime, int]] = field(default_factory=list)
     """(commit time, retention in days) for each version of the settings."""
     was_permanent: bool = False
-    """Whether `keep_days` was ever unset, in which case rotation itself enabled deletion protection."""
+    """Whether the series ever kept its ledgers for ever (`keep_days` was None).
+
+    If so, a ledger's deletion protection may be automatic, so the next ledger does not inherit it.
+    """
 
     def retention_at(self, at: datetime) -> timedelta:
         return timedelta(days=max((days for since, days in self.retentions if since <= at), default=0))
@@ -176,7 +179,10 @@ def series_of(name: str, documents: Iterable[Stored]) -> Series:
 
 
 def summary_key(key: str, data: dict[str, Any]) -> str:
-    """Return `key` plus the JSON of `data` without "checkpoint", so that auditors can read it as a key."""
+    """Build a document key that spells out a record: its key, then its JSON without "checkpoint".
+
+    This shows the record to auditors who may read keys but not contents.
+    """
     members = {name: value for name, value in data.items() if name != "checkpoint"}
     return f"{key} {msgspec.json.encode(members, order='sorted').decode()}"
 

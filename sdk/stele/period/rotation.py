@@ -135,7 +135,7 @@ class _Rotation:
         raise Unavailable(f"other runs keep changing series {self._name!r}: repeat the command")
 
     def _confirm_pass(self) -> None:
-        """Raise Overtaken if another run has changed the list of periods; else emit the saved warnings."""
+        """Emit the deferred warnings, or raise Overtaken if a concurrent rotation changed the series."""
         self._list.confirm()
         for warning in self._differences:
             self._observer.warn(warning)
@@ -149,7 +149,11 @@ class _Rotation:
         return []
 
     def complete(self, advance: Callable[[], None], missing: Sequence[str]) -> None:
-        """Run every stage, even if another fails. Raises the first failure, and warns of the others."""
+        """Run all stages of a rotation, even if some fail. Raises the first error, and warns of the rest.
+
+        `advance` opens the current ledger. Later stages apply retention and holds, record the ledgers in
+        `missing` as lost, delete expired ledgers, and clean up.
+        """
         not_begun = self._attempt(advance)
         before, failures = self._ledgers().keys(), []
         recordings: list[Callable[[], None]] = [partial(self.record_missing, name) for name in missing]

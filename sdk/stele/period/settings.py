@@ -65,9 +65,9 @@ def describe(settings: Settings) -> str:
 
 
 def warnings_of(settings: Settings, other_ledgers: int) -> Iterator[str]:
-    """Yield warnings about series settings that cannot work.
+    """Yield warnings about rotation settings that cannot work, such as needing too many ledgers.
 
-    `other_ledgers` is the number of ledgers in the cluster besides the periods.
+    `other_ledgers` is the number of the cluster's ledgers that this rotation does not produce.
     """
     room = CLUSTER_LEDGERS_MAX - other_ledgers
     if settings.keep_days is None:

@@ -115,9 +115,10 @@ def verify_periods(
     identities: Identities | None = None,
     observer: Observer = LOGGING,
 ) -> Iterator[Finding]:
-    """Verify each period of a proved series. Without a `client`, only the recorded exports are checked.
+    """Verify each ledger of a series, and yield a Finding for it. `series` must be verified already.
 
-    If an export cannot be fetched, and nothing has failed, InputError follows the last finding.
+    Without a `client`, only the recorded exports are checked. If an export cannot be fetched and no check has
+    failed, InputError is raised after all findings have been yielded.
     """
     folder = None if exports is None else ExportFolder(exports)
     if folder is not None:

@@ -32,15 +32,15 @@ _CONTAINERS = {"OBJECT": (IonType.STRUCT,), "ARRAY": (IonType.LIST, IonType.SEXP
 
 
 def typed(document: IonValue, declaration: Declaration | None) -> IonValue:
-    """A document whose declared fields have their types in Ion, where the values fit."""
+    """Convert a document's declared fields to their Ion types. Values that do not convert are kept."""
     return document if declaration is None else _struct(declaration.fields, document, _read, "")
 
 
 def stored(document: IonValue, declaration: Declaration | None) -> bytes:
-    """Encode an Ion document as canonical JSON, with declared fields in their stored form.
+    """Encode an Ion document as canonical JSON, with declared fields normalized as the ledger stores them.
 
-    `$ion` names their types, so that the document's hash does not depend on the declaration. Raises
-    InvalidIon and ConstraintViolated.
+    The JSON member `$ion` records the fields' Ion types, so that the document's hash can be computed without
+    the declaration. Raises InvalidIon and ConstraintViolated.
     """
     if declaration is None:
         return to_json(document)

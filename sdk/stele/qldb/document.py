@@ -227,7 +227,10 @@ def _whole(text: str) -> IonValue:
 
 
 def _is_form_of(plain: Any, whole: IonValue, depth: int) -> bool:
-    """Whether `plain` is the plain form of `whole`. Any writer can put an invalid value into `$ion`."""
+    """Whether the Ion value `whole` converts to the JSON value `plain`.
+
+    `whole` comes from a document's `$ion` member, which any writer can fill with an invalid value.
+    """
     try:
         return _same(plain, split(whole, depth)[0], depth)
     except InvalidIon:

@@ -60,7 +60,7 @@ class HeldBlocks:
         self._latest_us = 0
         self._layout = ImportLayout(strand)
         self._filled: dict[str, tuple[str, str]] = {}
-        """By name: QLDB's id and the ledger's id of the table that was last written to."""
+        """Maps a table name to (QLDB's table id, Stele's table id), as of the last write to that name."""
 
         self.erased = self.redacted = 0
         self._unredacted: defaultdict[tuple[str, str], list[str]] = defaultdict(list)

@@ -25,7 +25,7 @@ Block = dict[str, Any]
 """A block as served: header, info, revisions."""
 
 _Change = tuple[str, bytes | None]
-"""A table's name, and the transaction that creates it; None drops it."""
+"""A table's creation, as (name, transaction id), or its drop, as (name, None)."""
 
 _CHANGES_KEPT_MAX = 4_096
 """The most table changes remembered between two imported blocks.
@@ -83,11 +83,11 @@ class ImportLayout:
     """
 
     def __init__(self, strand: str) -> None:
-        """`strand` is the export's strandId."""
+        """Start the check for the export whose QLDB journal has the id `strand` (its strandId)."""
         self._strand = strand
         self._deviation: str | None = None
         self._genesis_us: int | None = None
-        """The time of the genesis block. Reset to None at the first block from QLDB."""
+        """The time of block 0; None once it has been checked against the first block from QLDB."""
 
         self._last_us = 0
         self._last_kind = ""
@@ -103,7 +103,10 @@ class ImportLayout:
         """The transactions that an import has used to create tables."""
 
         self._stand_ins: dict[int, dict[str, Any]] = {}
-        """Erased placeholders for content that the export lacks: {erasing block's number: revision leaf}."""
+        """The placeholder revisions that an import writes, and then erases, for content the export lacks.
+
+        Maps the number of the block that erases a placeholder to the placeholder's metadata (its leaf).
+        """
 
     def erases_stand_in(self, block: Block) -> bool:
         """Whether a block is the import's own erasure of a placeholder for missing content."""
@@ -114,7 +117,7 @@ class ImportLayout:
         return bool(block["info"].get("erasure") == named | {"reason": ERASED_AT_ORIGIN})
 
     def add_own(self, block: Block) -> None:
-        """Check a block that is not from QLDB; record a deviation if no import would write it."""
+        """Check a block that is not from QLDB. Record a mismatch unless the import itself adds it."""
         header = block["header"]
         kind, at_us = header["kind"], parse_time(header["at"])
         if self.erases_stand_in(block):
@@ -200,7 +203,7 @@ class ImportLayout:
         return bool(entry == created | {"created_seq": table.created_seq, "indexes": table.indexes})
 
     def _changes_for(self, line: Line) -> list[_Change]:
-        """The changes of tables that an import makes before a block."""
+        """Return the table creations and drops that an import must insert before this QLDB block."""
         changes: list[_Change] = []
         for each in line.revisions:
             if self._wanted.get(each.table) != each.table_id:

@@ -73,7 +73,7 @@ class QldbExport:
             )
 
     def check(self) -> QldbResult:
-        """Recompute every hash, and compare with the digests."""
+        """Recompute every hash of the export, and compare with the QLDB digests that the user gave."""
         return self._run(None)
 
     @warning_of_copies(None)
@@ -117,7 +117,7 @@ class QldbExport:
 
 
 def _check_complete(listing: Listing) -> None:
-    """Raise InputError if blocks are missing, which could not be added to the finished ledger."""
+    """Raise InputError if the export may lack blocks. Blocks cannot be added once an import has finished."""
     if listing.missing:
         raise InputError(
             f"files that a manifest names are missing: {named(listing.missing)}; add them, or import the "

@@ -148,7 +148,10 @@ def _with_own_nan(value: IonValue) -> IonValue:
 
 
 class _RareDecimals:
-    """Decimals that the C reader of text would change. It reads placeholders instead."""
+    """Protects the decimals that amazon.ion's C text parser would corrupt.
+
+    They are replaced by placeholders before parsing, and restored afterwards.
+    """
 
     def __init__(self) -> None:
         self._found: list[Decimal] = []
@@ -169,7 +172,7 @@ class _RareDecimals:
         return b"%dd%d" % (len(self._found), _PLACEHOLDER_EXPONENT)
 
     def restore(self, value: IonValue) -> IonValue:
-        """The decimal for a placeholder; any other value unchanged."""
+        """Return the original decimal if `value` is a placeholder made by `replace`; else `value`."""
         if not isinstance(value, Decimal):
             return value
         sign, digits, exponent = value.as_tuple()
@@ -272,9 +275,9 @@ def _dump(value: IonValue, *, is_binary: bool) -> bytes:
 
 
 def _with_ion_structs(value: IonValue) -> IonValue:
-    """Copy containers, with IonPyDicts for structs.
+    """Copy an Ion value recursively, converting each struct to an IonPyDict.
 
-    The Python writer does not write the annotated structs of `read_plain_stream`.
+    amazon.ion's pure Python writer cannot write the annotated structs that `read_plain_stream` returns.
     """
     if isinstance(value, dict | IonPyDict):
         struct = IonPyDict()
@@ -296,7 +299,7 @@ def _unescaped(escape: re.Match[bytes]) -> bytes:
 
 
 def _is_rare(value: IonValue) -> bool:
-    """Whether the C writers would change or refuse the value.
+    """Whether amazon.ion's C extension would corrupt or reject the value when serializing it.
 
     Raises InvalidIon for numbers that are too long.
     """

@@ -108,7 +108,7 @@ _BARE_TYPES = {
 
 _find_version = re.compile(r"\$ion_[0-9]+_[0-9]+").fullmatch
 _PADDING = object()
-"""Bytes in the place of a value that mean nothing."""
+"""Sentinel that the reader returns for Ion's NOP padding, which is not a value."""
 
 _NAN = b"\x7f\xf8" + bytes(6)
 _UNKNOWN_OFFSET = b"\xc0"
@@ -329,7 +329,7 @@ class _Reader:
         return found
 
     def _define(self, table: IonValue) -> None:
-        """Replace or extend the symbols."""
+        """Apply an Ion local symbol table, which replaces or extends the reader's current symbols."""
         imports = table.get("imports")
         if isinstance(imports, list) and imports:
             raise InvalidIon("symbols of a shared table, which is not part of the data")

@@ -14,7 +14,7 @@ VAR_UINT_SIZE_BYTES_MAX: Final = 9
 """Bytes of a length or a symbol id in binary Ion: 63 bits."""
 
 FRACTION_DIGITS_MAX: Final = 9
-"""Digits of a second's fraction in a timestamp. The C reader and writers change longer ones."""
+"""The most fractional digits of a timestamp's seconds. amazon.ion's C extension corrupts longer ones."""
 
 NUMBER_DIGITS_MAX: Final = 4_300
 """Digits of an integer, or of a decimal's coefficient. Python does not convert longer ones."""

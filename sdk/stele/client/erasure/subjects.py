@@ -112,8 +112,9 @@ class Subjects:
         all but system tables. Deleted documents and dropped tables count. `reason` is stored in the journal.
 
         `shared_contexts`: erase a transaction's context (its metadata) even if the transaction also wrote
-        contents that stay. The context is still kept if a hold or retention protects those contents.
-        `keep_newer`: keep the versions after the last one that meets `where`, as of a reassigned document.
+        contents that are not erased. The context is still kept if a hold or retention protects them.
+        `keep_newer`: keep the versions after the last one that meets `where`, for example because the
+        document now belongs to another person.
         `everything`: accept an empty prefix, or a condition that is true of a document without fields, or
         of a whole large table.
         `resume`: an earlier plan of the same selection. Erased documents no longer meet a condition, so store
@@ -313,7 +314,7 @@ class Subjects:
             )
 
     async def _check_trust(self) -> None:
-        """Verify the cluster before an erasure, which a failed proof afterwards cannot undo."""
+        """Check the newest checkpoint against the trust policy first, because erasing is irreversible."""
         if self._session.verifies:
             try:
                 await self._journal.checkpoint()
@@ -480,7 +481,7 @@ def check_not_moved(info: LedgerInfo) -> None:
 
 
 def to_approve(plan: ErasurePlan, key: SigningKey) -> list[PlannedDocument]:
-    """The documents of a plan whose rules name this key. Raises Invalid if there are none."""
+    """Return the plan's documents that have `key` as an approver. Raises Invalid if there are none."""
     own = key.verifier_key()
     found = [each for each in plan.erasable if each.approval is not None and own in each.approval.approvers]
     if not found:
@@ -560,7 +561,7 @@ def _check_accounted(plan: ErasurePlan, result: SubjectErasure) -> None:
 
 
 def _fingerprint(selection: Selection, salt: str) -> str:
-    """A hash of what is selected. It is slow, because the values may be easy to guess."""
+    """Hash the selection's criteria with scrypt, which is slow, because they may be easy to guess."""
     chosen = [selection.prefix, selection.where, selection.parameters, sorted(selection.tables)]
     text = encode_json(chosen)
     return f"{salt}:{hashlib.scrypt(text, salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()}"

@@ -115,7 +115,8 @@ class Erasures:
     ) -> Erasure:
         """Send one erasure, and check that the response matches the request.
 
-        `is_listed` marks the repeat of a proved erasure, which a cluster accepts even for a moved-out ledger.
+        `is_listed` says that the erasure is replayed from an erasure list, a file that proves past erasures.
+        A cluster accepts such a replay even if the ledger has moved to another cluster.
         """
         members = {"table": table, "key": key, "versions": wanted, "reason": reason}
         body = encode_json(members if signed is None else members | {"signed": signed})
@@ -163,9 +164,9 @@ class Erasures:
     ) -> None:
         """Raise VerificationFailed if the document's history still has content for a version in `wanted`.
 
-        `table` is a name or an id. "all" means the versions in the first `size` blocks; later versions cause
-        a warning. It also warns if the caller may not read the history, unless `is_covered` says that the
-        proved erasure already names all wanted versions.
+        `table` is a name or an id. If `wanted` is "all", the versions in the journal's first `size` blocks
+        must be erased, and later versions cause a warning. A caller who may not read the history gets a
+        warning too, unless the proved erasure already names all wanted versions (`is_covered`).
         """
         name = table_name(table)
         if table not in (name, before.table):

@@ -172,7 +172,7 @@ class Attachments:
         return await self._session.fetch(Request("GET", path, query), wire.Attachments)
 
     async def _find(self, table: str, key: str, file: str | Attachment) -> Attachment:
-        """A file as the server describes it."""
+        """Look up an attachment by its id or name. The server's response is not verified."""
         if isinstance(file, Attachment):
             return file
         if not isinstance(file, str):
@@ -286,11 +286,14 @@ class Attachments:
         idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
     ) -> Attachment:
-        """Attach a file of up to 1 GiB to a document, as in `File`.
+        """Attach a file of up to 1 GiB to a document.
+
+        `source` is a path, bytes or an open binary file. By default, `name` is the last part of the path, and
+        `media_type` follows from the name.
 
         The file is committed with a new revision, which has `data`, or else the document's present content.
         It is kept as long as that revision's content. After an interruption, the same call sends only the
-        missing chunks: a failed call leaves an open file at its first position. Raises as `put`, OSError, and
+        missing chunks; a failed call rewinds an open file to where it was. Raises as `put`, OSError, and
         Invalid if the file changes before the commit.
 
             await ledger.attach("patients", "p-4", "scan.pdf")

@@ -66,7 +66,10 @@ class Source:
 
 @asynccontextmanager
 async def sources_of(files: Sequence[File]) -> AsyncIterator[list[Source]]:
-    """Open and measure files. An exception rewinds them all. Raises Invalid and OSError."""
+    """Context manager: open files for upload, and compute their sizes and hashes.
+
+    After an exception, each stream is rewound to its initial position. Raises Invalid and OSError.
+    """
     names = [await asyncio.to_thread(_names_of, each) for each in files]
     if len({name for name, _ in names}) < len(names):
         raise Invalid("the files of one commit must differ in name")

@@ -69,9 +69,9 @@ class Journal:
     async def check_withheld(self, places: WithheldPlaces, size: int) -> list[LateErasure]:
         """Check that contents that the server omitted from the first `size` blocks were really erased.
 
-        Returns the proved erasures, which are in later blocks. The contents count as missing until those
-        blocks are checked against holds and retention: see `ExportVerifier.check_late`. Skips tables that
-        the server says the caller may not read, and unfinished imports. Raises VerificationFailed.
+        Returns the proved erasures, which are in later blocks. The caller must still check that holds and
+        retention allowed those erasures, with `ExportVerifier.check_late`. Skips tables that the server says
+        the caller may not read, and unfinished imports. Raises VerificationFailed.
         """
         if not places.tables or (await self._session.info()).importing:
             return []
@@ -209,9 +209,10 @@ class Journal:
         """The newest checkpoint. In a cluster, it may lack the writes of the last second.
 
         With a trust policy, its signature is checked and it must extend the checkpoint remembered, which it
-        then replaces. The server waits for cosignatures: those of the policy's quorum, and of `cosignatures`
-        replicas or the keys in `cosigners` (see stele.verify.TrustPolicy.cosigners). Raises
-        VerificationFailed, and Unavailable when cosignatures do not arrive.
+        then replaces. The server waits for the cosignatures that the policy requires. To wait for more, give
+        a number of replicas as `cosignatures`, or particular keys as `cosigners` (see
+        stele.verify.TrustPolicy.cosigners). Raises VerificationFailed, and Unavailable when cosignatures do
+        not arrive.
         """
         return await self._session.with_quorum(lambda: self._checkpoint(cosignatures, cosigners))
 
@@ -311,7 +312,11 @@ class Journal:
         return imported.size
 
     async def set_move(self, state: MoveStep, target: str, *, size: int = 0) -> LedgerInfo:
-        """Take one step of `stele.journal.move_ledger`. "committed" cannot be undone. Raises Conflict."""
+        """Set the state of this ledger's move to the cluster `target`.
+
+        This is one step of `stele.journal.move_ledger`. The state "committed" cannot be undone. Raises
+        Conflict.
+        """
         body = encode_json({"state": state, "target": target, "size": size})
         return await self._session.fetch(Request("PUT", self._session.path + "/move", body=body), LedgerInfo)
 

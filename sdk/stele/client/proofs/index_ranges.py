@@ -100,7 +100,7 @@ class ProvedRanges:
             )
 
     async def totals(self) -> list[Total]:
-        """Read the rest of the proof, and return count and sum of each range that it completes."""
+        """Read and verify the rest of the proof. Return the count and sum of each fully proved range."""
         while await self.next_rows():
             pass
         return self._verifier.totals
@@ -144,7 +144,7 @@ class IndexProofs:
     async def demands_signers(self, table: str) -> bool:
         """Whether the trust policy requires authors' signatures in this table.
 
-        Only proofs of rows show them.
+        If so, a proof must include the rows: a proof of counts and sums has no such signatures.
         """
         return bool((await self._session.guard()).verifier.signers_of(table))
 
@@ -159,10 +159,11 @@ class IndexProofs:
         min_seq: int | None = None,
         keep: bool = False,
     ) -> T:
-        """Call `read` with a proof, and again with a new one if that breaks off.
+        """Stream a proof of index ranges to `read`, and return its result.
 
-        A proof cannot resume, because nodes have only the newest tree. Raises VerificationFailed, Rollback
-        and Unavailable. NotFound and Conflict, for an index without a root, are not proved.
+        If the stream is interrupted, `read` is called again with a new proof. A proof cannot resume, because
+        nodes have only the newest tree. Raises VerificationFailed, Rollback and Unavailable. For an index
+        without a root hash, the server's NotFound or Conflict is raised without verification.
         """
         floor = await self._reads.floor(strong=consistency == "strong", min_seq=min_seq)
         view = view_query(None, consistency, floor.seq)

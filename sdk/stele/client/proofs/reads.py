@@ -88,7 +88,7 @@ class _Table(NamedTuple):
 
 
 UNPROVED = ("ledger-unknown", "block-unknown")
-"""Problems that come without a proof. Only what the client has seen before can refute them."""
+"""Error codes that the server sends without a proof. The client can check them only against what it saw."""
 
 
 class ProvedReads:
@@ -326,7 +326,7 @@ class ProvedReads:
     async def _check_replaced(
         self, proof: object, asked: Question, floor: Floor, table_id: str | None
     ) -> None:
-        """Verify that another table than `table_id` has the name now. Raises VerificationFailed."""
+        """Verify that a new table has replaced `table_id` under the same name. Raises VerificationFailed."""
         guard, note = await self._session.guard(), note_of(proof)
         guard.check_origin(note)
         what = f"it is not proved that another table has the name {asked.table!r}"

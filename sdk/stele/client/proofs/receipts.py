@@ -1,4 +1,4 @@
-"""Receipts: portable proofs, made from answers and verified before use."""
+"""Build and verify receipts: files with the server's proofs, which can be checked offline."""
 
 from __future__ import annotations
 
@@ -174,7 +174,8 @@ class Receipts:
     async def _first_timestamp(self, size: int, policy: TrustPolicy | None, origin: str) -> Timestamp:
         """Return the first timestamp that covers `size` blocks and the signatures that `policy` requires.
 
-        Signatures are ignored if `policy` is None, or if no timestamp covers any. Raises NotFound.
+        If `policy` is None, or all timestamps cover only a checkpoint's text without its signatures, returns
+        the first timestamp that covers `size` blocks. Raises NotFound.
         """
         first, has_notes = None, False
         async with aclosing(self.timestamps(size)) as stamps:

@@ -23,10 +23,11 @@ _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks
 
 @dataclass(frozen=True, kw_only=True)
 class ChangeFilter:
-    """Which changes to list. `since` and `until` are inclusive, and come from `bound_of`.
+    """Which of a ledger's changes to list.
 
-    `by` is a principal or a claimed user. `newest` reverses the order. `first_block` and `last_block`
-    select a part of the period.
+    `since` and `until` are inclusive block numbers or times, as `bound_of` parses them. `first_block` and
+    `last_block` narrow that range. `by` matches the authenticated principal, or the end user that the
+    application named. `newest` lists the newest changes first.
     """
 
     since: int | str | None = None

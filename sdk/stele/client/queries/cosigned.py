@@ -47,13 +47,16 @@ class CosignedQuery:
     min_seq: int | None = None
     strict: bool = False
     members: dict[str, Any] | None = None
-    """The request's body, for a statement in another dialect."""
+    """A prebuilt request body, for a statement in a dialect other than PartiQL."""
     timeout_s: float | None = None
     may_be_large: bool = True
     """Whether the answer may exceed the limits of a plain query."""
 
     async def ask(self, session: LedgerSession, reads: ProvedReads) -> tuple[bytes, OpenedAnswer]:
-        """The receipt and its verified contents. Raises NotTrusted, Invalid and VerificationFailed."""
+        """Send the query, and verify the replicas' signatures on its result.
+
+        Returns the receipt as bytes and in decoded form. Raises NotTrusted, Invalid and VerificationFailed.
+        """
         members = self.members or {"statement": self.statement, **parameter_members(self.parameters)}
         try:
             body = exact_request(encode_json(members | {"strict": True} if self.strict else members))
@@ -112,7 +115,7 @@ class CosignedQuery:
         return named is not None and not may_read_past(self.statement)
 
     def _check_claim(self, answer: CosignedAnswer, body: bytes, origin: str, ledger_id: str) -> None:
-        """Raise VerificationFailed for the answer to another request."""
+        """Raise VerificationFailed unless the answer matches the requested ledger, query and moment."""
         receipt, moment = answer.receipt, self.moment or Moment(seq=answer.checkpoint.size - 1)
         shown: dict[str, Any] = {"statement": receipt.statement, "parameters": receipt.parameters}
         shown |= {name: value for name in _OPTIONAL if (value := getattr(receipt, name))}

@@ -107,7 +107,7 @@ _decode_lines = msgspec.json.Decoder(_Line).decode_lines
 
 
 def sqlstate_of(error: SteleError) -> str:
-    """The SQLSTATE of any error of this module. 40001 means that nothing was written, and 08007 unknown."""
+    """Map a client error to a SQLSTATE. After 40001 nothing was written; after 08007 that is unknown."""
     if isinstance(error, OutcomeUnknown):
         return OUTCOME_UNKNOWN
     if isinstance(error, TransactionEnded):
@@ -169,7 +169,7 @@ class PostgresStatements:
                     yield part
 
     async def erased(self, query: Statement, as_of_seq: int) -> int:
-        """The erased documents that a query's tables have as of a block. Reads no rows."""
+        """Count the erased documents in a query's tables as of a block. Reads no rows."""
         empty = query._replace(text=f"SELECT CASE WHEN false THEN EXISTS ({query.text}\n) END")
         request = Request(
             "POST",

@@ -36,11 +36,11 @@ async def proved_rows(
     typed: bool = True,
     complete: bool = False,
 ) -> Rows:
-    """Evaluate a query over the documents named in `reads`, by table.
+    """Evaluate a query in the client, fetching and verifying each document with `prove`.
 
-    Each is proved when it is read. Documents whose keys the query itself states are read even if `reads` does
-    not name them. `declarations` are proved, and `typed` is as for Client. Raises Invalid, and the errors of
-    `prove`. If the answer must be `complete`, a scan raises NotProvable.
+    `reads` maps tables to the keys to read. Keys that the query itself states are read too. The caller must
+    have verified `declarations`. With `typed`, rows contain Decimal, date and datetime values. Raises
+    Invalid, and the errors of `prove`. If the answer must be `complete`, a scan raises NotProvable.
     """
     documents = _Documents(prove, declarations)
     context = RunContext()
@@ -73,7 +73,10 @@ async def proved_rows(
 
 
 class _Documents:
-    """Proved documents for a thread that evaluates a query. Create it on the event loop of `prove`."""
+    """Fetches and caches verified documents for a thread that evaluates a query.
+
+    The coroutine `prove` runs on the event loop in which this object was created.
+    """
 
     def __init__(self, prove: Prove, declarations: Mapping[str, Declaration | None]) -> None:
         self.is_wanted = True

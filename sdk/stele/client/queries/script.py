@@ -86,7 +86,7 @@ def check_alone(statement: str, word: str) -> None:
 
 
 def _starts(text: str, is_postgres: bool) -> Iterator[int]:
-    """The positions of the tokens."""
+    """Yield the offset in `text` at which each SQL token starts, skipping whitespace."""
     if is_postgres:
         return (start for kind, _, start, _ in postgres.spans(text) if kind != "space")
     return (start for kind, start, _ in spans(text) if kind != "space")

@@ -24,10 +24,10 @@ _PANDAS_TYPES = {
 
 
 def frame_of(rows: Sequence[Any] | ResultTable, library: FrameLibrary) -> Any:
-    """A DataFrame with the declared columns, and one for each further field of any row.
+    """Build a DataFrame with a column for each declared field and each other field in the rows.
 
-    A column of polars with values of several types has the type Object, because polars would replace some of
-    them by null. Raises ImportError without the library.
+    With polars, a column of mixed types gets the type Object, because polars would otherwise replace some
+    values by null. Raises ImportError without the library.
     """
     found = import_module(library)
     table = rows if isinstance(rows, ResultTable) else ResultTable({}, rows)

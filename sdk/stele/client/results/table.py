@@ -30,9 +30,10 @@ class Batch(NamedTuple):
 
 
 class ResultTable:
-    """The rows of a statement, by column. `declared` has the columns that are known without rows.
+    """A statement's whole result, readable by column. `declared` has the columns known in advance.
 
-    `complete`, `erased`, `erased_proved` and `read_seq` are as in Rows.
+    `complete`: it is proved that no row is missing as of block `read_seq`. `erased` counts the erased
+    documents in the tables read, and `erased_proved` says whether that count is proved.
     """
 
     complete: bool = False

@@ -39,7 +39,7 @@ from stele.wire.schema_claims import RECORDS, with_claim
 
 BATCH_DOCUMENTS_MAX = 500
 QUIET_S = 2.0
-"""A run takes over a file whose progress record has not changed for this long.
+"""A deployment takes over a script from another deployment that has made no progress for this long.
 
 Safety does not depend on the time.
 """
@@ -64,7 +64,7 @@ class Target(Protocol):
 
 
 async def apply_folder(ledger: Target, folder: Path, *, preview: bool, continue_fill: bool) -> SchemaReport:
-    """Read a folder and apply it. See Ledger.apply_schema."""
+    """Run a folder's SQL scripts that the ledger has not applied yet. See Ledger.apply_schema."""
     deployment = Deployment(ledger, continue_fill)
     try:
         scripts = await asyncio.to_thread(read_folder, folder, deployment.warn)
@@ -79,7 +79,7 @@ async def apply_folder(ledger: Target, folder: Path, *, preview: bool, continue_
 
 @dataclass
 class Deployment:
-    """One run over a folder's scripts. After an error, `place` names its file and line."""
+    """Applies SQL scripts to a ledger. After an error, `place` names the script and line that failed."""
 
     ledger: Target
     continues_fill: bool = False
@@ -94,7 +94,7 @@ class Deployment:
             self.on_warning(text)
 
     async def preview(self, scripts: Sequence[Script]) -> list[str]:
-        """The names of the pending files. Writes nothing. Raises SteleError."""
+        """Return the names of the scripts still to be applied. Writes nothing. Raises SteleError."""
         pending = await self._pending(scripts) if await self._has_records() else scripts
         return [each.name for each in pending]
 
@@ -122,9 +122,10 @@ class Deployment:
         return table is not None
 
     async def _resolve_doubts(self, scripts: Sequence[Script]) -> None:
-        """Before another file runs, cancel a file's first DDL statement if it was started but had no effect.
+        """Settle scripts whose first DDL statement has an unknown outcome, before a different script runs.
 
-        Otherwise the statement could still arrive, or the other file's changes be mistaken for its effect.
+        If the statement has had no effect, it is cancelled. Otherwise a delayed request could still execute
+        it, or the next script's changes could be mistaken for its effect.
         """
         records = await _records(self.ledger)
         pending, _ = compare(scripts, {key: each for key, each in records.items() if each.has_progress})
@@ -253,7 +254,10 @@ class _FileRun:
             self._version = committed.revisions[0].version
 
     async def _check_is_next(self, transaction: Transaction) -> None:
-        """Raise Conflict if another deployment began unexpected files: one may be this file renumbered."""
+        """Raise Conflict if another deployment has started scripts other than this script's predecessors.
+
+        Such a script may be this script under another number.
+        """
         records = await _records(transaction)
         if others := [
             each.file for key, each in records.items() if not each.is_blank and key not in self._earlier_keys
@@ -291,8 +295,8 @@ class _FileRun:
     def _check_correction(self, begun: Begun, *, is_removed: bool) -> None:
         """Raise Conflict unless an edited statement may resume a half-done UPDATE or DELETE.
 
-        If moved within the file, the statement would change the finished rows again. Another statement in its
-        place would skip them.
+        Progress is recorded by position in the script. A moved statement would change the finished rows
+        twice, and the statement that took its position would skip those rows.
         """
         number = self._record.done + 1
         fill = f"statement {number} is applied up to key {begun.after_key!r}"

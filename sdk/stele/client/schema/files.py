@@ -41,7 +41,7 @@ class _StepInFile(Step):
 
 
 class Script(NamedTuple):
-    """A file. Each of its `units` is one statement, or all from BEGIN up to COMMIT."""
+    """A parsed SQL script. Each of its `units` is one statement, or one BEGIN ... COMMIT block."""
 
     key: str
     name: str

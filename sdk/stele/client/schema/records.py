@@ -31,14 +31,14 @@ class Begun(msgspec.Struct, frozen=True):
     later_hash: str = ""
     """The hash of the statements that follow a batched UPDATE or DELETE.
 
-    If they are unchanged, an edit of the batched statement counts as a correction.
+    If they are unchanged, the batched statement was not moved, so it can be resumed with an edited text.
     """
 
     def expected(self) -> list[Effect]:
         return msgspec.json.decode(self.effects, type=list[Effect])
 
     def is_shown_by(self, tables: Tables) -> bool:
-        """Whether `tables` show the first schema change expected from this DDL statement."""
+        """Whether the table definitions show that this DDL statement has made at least its first change."""
         return any(has_happened(each, tables, self.seq) for each in self.expected()[:1])
 
 

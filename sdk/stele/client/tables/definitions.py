@@ -83,9 +83,9 @@ class Tables:
         return await self._session.fetch(Request("GET", self._session.table_path(table)), TableInfo)
 
     async def tables(self) -> list[TableInfo]:
-        """All tables, dropped ones included unless another table has their name now.
+        """List all tables, including dropped tables whose names have not been reused.
 
-        `SELECT * FROM information_schema.user_tables` also has those.
+        `SELECT * FROM information_schema.user_tables` also lists dropped tables whose names were reused.
         """
         return await self.list_tables({})
 
@@ -176,7 +176,7 @@ class Tables:
             (await self._session.call(Request("DELETE", path, once=True))).check_empty()
 
     async def query_statistics(self) -> QueryStatistics:
-        """How statements have read tables through the answering node (stele.query.plan.advice)."""
+        """Fetch one node's statistics on how queries access tables. See stele.query.plan.advice."""
         return await self._session.get("/query-statistics", QueryStatistics, {})
 
     def _index_path(self, table: str, name: str | None = None) -> str:

@@ -1,4 +1,4 @@
-"""Find the key or prefix that a new hold is meant for, and whether it covers anything."""
+"""Resolve user input to the document key or prefix of a legal hold; warn if no document matches."""
 
 from __future__ import annotations
 
@@ -47,9 +47,10 @@ async def extent_of(session: LedgerSession, table: str, kind: Kind, given: objec
 
 
 async def _chosen(session: LedgerSession, table: str, kind: Kind, given: str, meant: list[str]) -> Extent:
-    """Choose a hold's key or prefix among `given` and its interpretations `meant`.
+    """Choose the document key or prefix for a hold from the user's text, `given`.
 
-    Prefers `given` if it names documents, then the interpretation that does, then the likeliest one.
+    `meant` are the keys that result from reading the text as primary key values, likeliest first. Prefers
+    `given` if it matches documents, then the entry of `meant` that matches documents, then the likeliest.
     """
     noun = _NOUNS[kind]
     valid = [each for each in dict.fromkeys([*meant, given]) if _fault(kind, each) is None]

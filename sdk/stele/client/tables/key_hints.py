@@ -25,14 +25,14 @@ def declared_hint(declaration: Declaration | None, text: str, *, is_prefix: bool
 
 
 def impossible_key_hint(declaration: Declaration | None, key: str) -> str:
-    """Suggest other document keys if no value of the table's primary key is encoded as `key`; else empty."""
+    """Return a hint if `key` is not a valid encoding of the table's primary key; else an empty string."""
     return "" if key in meant_keys(key_fields(declaration), key) else declared_hint(declaration, key)
 
 
 def general_hint(key: object) -> str:
-    """Suggest the document key for `key` read as a primary key value; empty if `key` is already encoded.
+    """Return a hint with the encoded document key, in case the caller passed a raw primary key value.
 
-    For tables whose declaration is unknown.
+    Empty if the argument is already encoded. For tables whose declaration is unknown.
     """
     if not isinstance(key, str) or len(key) > DOCUMENT_KEY_SIZE_BYTES_MAX:
         return ""

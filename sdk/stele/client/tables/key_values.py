@@ -62,7 +62,10 @@ def meant_keys(fields: Sequence[Field], text: str, *, is_prefix: bool = False) -
 
 
 def _divided(text: str, fields: int, *, is_prefix: bool) -> Iterator[list[str]]:
-    """The ways to read a text as values with commas between them. A prefix may lack the last values."""
+    """Yield every split of `text` at commas into `fields` values; for a prefix, also into fewer.
+
+    There can be several splits, because a value may itself contain commas.
+    """
     commas = [at for at, each in enumerate(text) if each == ","]
     for count in reversed(range(fields)) if is_prefix else [fields - 1]:
         for cuts in combinations(commas, count):

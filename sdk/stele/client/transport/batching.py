@@ -1,10 +1,10 @@
-"""Sends writes together that arrive while another one is in flight, as in Nagle's algorithm.
+"""Batches the writes that arrive while another write is in flight, as in Nagle's algorithm.
 
 A batch carries one attempt of each write, and returns each one's ordinary response. Deadlines, retries and
 errors therefore stay with the caller. A slow request holds later writes back for a short time only.
 
-A write takes along the writes that wait for it (write_order.py), as a series that the node commits in order.
-Otherwise a busy document would get only one write for each round trip.
+Writes that must follow an earlier write (write_order.py) join its batch, as a series that the node commits in
+order. Otherwise a busy document would get only one write for each round trip.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ _decode = msgspec.json.Decoder(WriteResponse).decode
 
 
 class Batches:
-    """The batches of one client, in one event loop."""
+    """A client's queues of writes to batch, and its batch requests in flight, in one event loop."""
 
     def __init__(self) -> None:
         self.paused_until_s = 0.0
@@ -103,7 +103,7 @@ class QueuedWrite:
         self.is_commit = is_commit
         self.reply: asyncio.Future[Reply | None] = asyncio.get_running_loop().create_future()
         self.batch: _Batch | None = None
-        """Set while the write may have reached a node."""
+        """The batch that carries this write; set as long as the write may have reached a node."""
 
     async def replied(self) -> Reply | None:
         """Wait for the response. None: the caller must send the write alone."""
@@ -140,7 +140,7 @@ class Queue:
         return not self._in_flight and self._flushing is None
 
     async def alone(self, method: str, path: str, sending: Awaitable[Answer]) -> Answer:
-        """Await a single request. Writes that arrive meanwhile are held."""
+        """Await an unbatched write. Later writes queue up until it ends or a short delay has passed."""
         self.departed(sending, only_commits=_is_commit(method, path))
         try:
             return await sending
@@ -242,7 +242,10 @@ class Queue:
             yield writes
 
     def _series(self, first: QueuedWrite) -> Iterator[QueuedWrite]:
-        """Yield `first`, then dequeue and yield each write that waits only for writes already yielded."""
+        """Yield `first` and the queued writes that must follow it, to be sent in one batch in that order.
+
+        A write is dequeued only if all writes that it depends on have been yielded.
+        """
         yield first
         if (
             first.turn is None
@@ -274,7 +277,7 @@ class _Batch:
         self._task.add_done_callback(self._ended)
 
     def end_if_abandoned(self) -> None:
-        """Close the connection once no caller waits, as for a single request."""
+        """Cancel the batch's request, which closes its connection, if no caller awaits a response."""
         if all(each.reply.done() for each in self._writes):
             self._task.cancel()
 

@@ -39,7 +39,7 @@ class _Connector(aiohttp.TCPConnector):
 
 
 class _Request(aiohttp.ClientRequest):
-    """A request that reports a broken connection once, through its response."""
+    """A request that ignores a connection reset while sending; reading the response reports the error."""
 
     async def write_bytes(
         self, writer: AbstractStreamWriter, conn: Connection, content_length: int | None = None
@@ -91,7 +91,7 @@ def _end_unless_connected(opened: socket.socket) -> None:
 
 
 class Connections:
-    """Opens the session on first use, and again after a fork or in a new event loop."""
+    """Owns the aiohttp session: opens it on first use, and again after a fork or in a new event loop."""
 
     def __init__(
         self, headers: Mapping[str, str] | None, tls: ssl.SSLContext | None, folder: FolderUser | None = None

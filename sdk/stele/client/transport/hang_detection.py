@@ -26,9 +26,9 @@ _STATUS_PATH = "/v1/cluster"
 
 
 class SilenceWatch:
-    """Monitors the requests of one session.
+    """Detects hung endpoints by sending a health check when a request gets no response for a while.
 
-    Requests to the same endpoint share one probe.
+    Requests to the same endpoint share one health check.
     """
 
     def __init__(self, session: aiohttp.ClientSession, route: Route) -> None:

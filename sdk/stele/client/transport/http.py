@@ -492,7 +492,7 @@ class Transport:
         return self._accepted(*reply)
 
     def _accepted(self, url: str, answer: Answer) -> Answer:
-        """The response to a write of a batch. Raises its error unless it is a success."""
+        """Return the response to one batched write if its status is 2xx; else raise the matching error."""
         self.route.answered(url, answer.headers.get("X-Stele-Node"))
         if not 200 <= answer.status < 300:
             raise self._refusal(url, answer)
@@ -643,7 +643,7 @@ class Transport:
     def watching(
         self, response: aiohttp.ClientResponse, patience: asyncio.Timeout
     ) -> AbstractContextManager[None]:
-        """Context manager: `patience` expires if the sender of `response` hangs."""
+        """Context manager: fire the timeout `patience` if the node sending `response` stops responding."""
         url = self._sender(response)
         return nullcontext() if url is None else self._watched().over(url, patience)
 
@@ -692,7 +692,7 @@ class Transport:
         return error
 
     async def refresh(self) -> None:
-        """Fetch the nodes and the leader, if an answer named an unknown one."""
+        """Fetch the cluster's members and leader again if the cached routing information is out of date."""
         if not self.route.refresh_due(time.monotonic()):
             return
         try:

@@ -23,7 +23,7 @@ from stele.client.errors import (
 from stele.client.transport import retry
 
 _VERDICTS = (Conflict, NotFound, ConstraintViolation)
-"""Refusals by the ledger, which has first looked for an earlier attempt with the same idempotency key."""
+"""Definite rejections of a write: the ledger found no commit with its idempotency key, then refused it."""
 
 _NODE_HEADERS = ("X-Stele-Node", "X-Request-Id")
 

@@ -1,4 +1,4 @@
-"""Answers whose body is read completely."""
+"""Read an HTTP response into memory, and decode it."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class Answer:
             raise self.unusable(str(error.__cause__)) from error
 
     def check_empty(self) -> None:
-        """Raise `unusable` unless this is a node's success without a body."""
+        """Raise an error unless the status is 204 No Content."""
         if self.status != 204:
             raise self.unusable(f"it has the status {self.status}, and a node sends 204")
 

@@ -46,7 +46,7 @@ def without_password(url: str) -> str:
 
 
 class Route:
-    """The given endpoints, the nodes learned, and the last known leader.
+    """Chooses the URL for a request, among the configured endpoints and the discovered nodes.
 
     Order of preference: the leader, the endpoint that answered last, the others in their order. Endpoints
     that refused a connection recently come last, but are still tried. A standby is used only if it is

@@ -96,9 +96,9 @@ async def proved_former_keys(transport: Transport, policy: TrustPolicy) -> tuple
 
 
 async def why_not_followed(transport: Transport, policy: TrustPolicy) -> str | None:
-    """Return a harmless explanation of why the cluster lacks the cosignatures that `policy` requires.
+    """Explain missing cosignatures by an outdated policy or by outside witnesses that do not cosign.
 
-    Returns None if there is none, so that the server may be an impostor. Raises SteleError.
+    Returns None if neither is the cause; the server may then be an impostor. Raises SteleError.
     """
     replay, _ = await _history(transport, policy, 0)
     if replay.is_own_succession(policy):
@@ -131,7 +131,10 @@ def _succession(carried: CarriedPolicy) -> Succession:
 
 
 async def _history(transport: Transport, policy: TrustPolicy, from_size: int) -> tuple[KeyReplay, list[str]]:
-    """Replay the ledger of keys; return it with its checkpoints from `from_size` on."""
+    """Download and replay the system ledger that records the cluster's key changes.
+
+    Returns the replayed state, and that ledger's signed checkpoints from `from_size` on.
+    """
     headers = routed_to(ledger_of(policy))
     notes: list[str] = []
     replay: KeyReplay | None = None

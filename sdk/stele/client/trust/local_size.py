@@ -39,9 +39,10 @@ class SizeFile:
 
 
 class RememberedSize:
-    """The number of blocks that a local ledger had.
+    """A local ledger's block count when it was last used, saved to detect a rollback.
 
-    Create it before asking for the ledger's size: other processes may save larger sizes at any time.
+    Create this object before asking for the ledger's size. Otherwise another process could save a larger
+    size in between, and the ledger would seem to have shrunk.
     """
 
     def __init__(self, folder: Path, name: str) -> None:

@@ -78,7 +78,7 @@ class Policies:
 async def add_former_keys(
     policy: TrustPolicy, fetch: FetchFormer, warn: Warn, earlier: Sequence[FormerKeys] = ()
 ) -> TrustPolicy:
-    """The policy with the former keys that the cluster's history proves, and that fit into its file."""
+    """Return `policy` with the cluster's verified former keys, up to the size limit of a policy file."""
     former = await _former_keys(policy, fetch, warn, are_required=bool(earlier))
     if dropped := {each.replaced_at for each in earlier} - {each.replaced_at for each in former}:
         warn(

@@ -50,8 +50,8 @@ class Remembered(msgspec.Struct, frozen=True, omit_defaults=True):
 class CarriedPolicy(msgspec.Struct, frozen=True):
     """A trust policy updated to the cluster's present keys.
 
-    `logs` are all verifier keys of the log since the original policy. `size` and `root` (hex) identify the
-    checkpoint of the cluster's key history up to which key changes were applied.
+    `logs` are the public keys of all checkpoint-signing keys since the original policy. `size` and `root`
+    (hex) identify the last applied checkpoint of the cluster's key history.
     """
 
     policy: str
@@ -85,9 +85,10 @@ class CheckpointMemory(ABC):
         return self._read().checkpoints.get(verifier_key)
 
     def inherited(self, verifier_key: str) -> Remembered | None:
-        """The newest checkpoint accepted under an earlier key of the same log, remembered under this one too.
+        """Copy the newest checkpoint remembered under the log's earlier keys to `verifier_key`.
 
-        A policy that was updated after a change of keys would otherwise begin without one.
+        Returns the checkpoint, or None if nothing was copied. Without the copy, a client would have no
+        checkpoint to compare with after a key rotation.
         """
 
         if not _of_same_log(self._read(), verifier_key):
@@ -141,7 +142,7 @@ class CheckpointMemory(ABC):
         return self._read().policies.get(_digest(policy))
 
     def carry(self, policy: str, carried: CarriedPolicy) -> None:
-        """Remember the updated form of a policy, unless a newer one is remembered already."""
+        """Store `carried`, which is `policy` after key rotations, unless a newer update is stored."""
 
         def change(contents: _Contents) -> bool:
             known = contents.policies.get(_digest(policy))

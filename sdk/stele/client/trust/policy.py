@@ -122,7 +122,10 @@ class TrustPolicy:
         return trust
 
     def offline(self) -> Policy:
-        """The policy for stele.verify. Raises NotTrusted if it needs a client to be enforced."""
+        """Convert to a policy for offline verification with stele.verify.
+
+        Raises NotTrusted if this policy trusts on first use, requires signers, or covers several clusters.
+        """
         if self.first_use or self.signers or self.choices:
             raise NotTrusted("pass the policy of one cluster, without first use and required signers")
         return self._policy or Policy(self._logs)
@@ -379,7 +382,7 @@ class Guard:
         """Return the journal's size and root when the ledger left this cluster, as the server reports them.
 
         Verifies that `seen` extends that root. The report is unsigned, so it is ignored (None) if it would
-        shorten the prefix of the journal that `known` obliges the new cluster to have.
+        let the new cluster omit blocks that the remembered checkpoint, `known`, requires.
         """
         stated = self._departure
         if stated is None or not 0 < stated.size < seen.size:
@@ -392,7 +395,10 @@ class Guard:
         return stated
 
     def _shared(self, remembered: Remembered) -> Checkpoint:
-        """Return the checkpoint that a ledger's new cluster must extend: `remembered`, up to the move."""
+        """Return the checkpoint that a moved ledger's new cluster must extend.
+
+        That is the journal's size and root at the move if they are known, else the remembered checkpoint.
+        """
         whole, departure = self._open(remembered), remembered.departure
         if departure is None:
             return whole

@@ -1,3 +1,3 @@
-"""PyInstaller cannot see the lazy import behind `stele.open` and `stele.client`."""
+"""PyInstaller hook that declares the modules that `stele.open` and `stele.client` import lazily."""
 
 hiddenimports = ["stele.client.local"]

@@ -3,8 +3,8 @@
     if is_catalogue_query(text):
         answer = await catalogue.run(Scope(ledger, database, user, settings), text, types, values)
 
-A gateway has one `Catalogue`. It answers its own session statements, such as `set_config`, before it asks
-`is_catalogue_query`.
+A gateway has one `Catalogue`. The gateway handles session statements, such as `set_config`, itself, before it
+calls `is_catalogue_query`.
 """
 
 from stele.gateway.catalogue.messages import Answer, CatalogueError, Column

@@ -1,4 +1,4 @@
-"""The functions of catalogue queries, as DuckDB's SQL."""
+"""Translate PostgreSQL's functions in system catalogue queries to DuckDB's SQL."""
 
 from __future__ import annotations
 
@@ -162,7 +162,7 @@ _SIGNATURES = _signatures()
 
 
 def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
-    """Translate a call of a non-aggregate function. Raises CatalogueError."""
+    """Translate a call of a non-aggregate PostgreSQL function to DuckDB's SQL. Raises CatalogueError."""
     match name, arguments:
         case "coalesce", [_, *_]:
             kind = common_type(arguments)

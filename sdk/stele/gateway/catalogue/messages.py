@@ -48,7 +48,7 @@ class Contents(Struct, frozen=True):
     schemas: tuple[str, ...] = ("public",)
     """The schemas in search_path that exist."""
     writable: frozenset[str] = frozenset()
-    """The names of the tables in which the principal may also write."""
+    """The names of the tables that the logged-in user may write to."""
     may_define: bool = False
 
 

@@ -15,7 +15,7 @@ from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
 
 class _Dialect(Postgres):
     INDEX_OFFSET = 0
-    """Subscripts stay as written."""
+    """The base of array indexes. With 0, sqlglot does not shift the subscripts that it parses."""
 
 
 class _Parser(PostgresParser):

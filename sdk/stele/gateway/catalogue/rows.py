@@ -22,7 +22,7 @@ from stele.wire.ledgers import TableInfo
 
 SCHEMAS = {"pg_catalog": 11, "public": 2200, "information_schema": 13212}
 NO_MODIFIER = -2
-"""Stands for a null type modifier of format_type in the keys of `Rows.texts`."""
+"""Replaces NULL in the key under which `Rows.texts` stores the result of `format_type(oid, NULL)`."""
 
 _PUBLIC, _OWNER, _HEAP, _BTREE = SCHEMAS["public"], 10, 2, 403
 _OIDS = range(16_384, 1 << 31)
@@ -68,9 +68,10 @@ class _Table(NamedTuple):
 
 
 class Rows:
-    """The contents of the catalogue for one connection.
+    """The contents of PostgreSQL's system catalogue for one connection.
 
-    `of` has the rows by relation. `texts` has precomputed results of functions, by function, OID and number.
+    `of` has the rows by relation. `texts` has precomputed results of functions. Its keys are (function, OID,
+    extra argument), where the last is a number such as a type modifier or column number, or else 0.
     """
 
     def __init__(self, contents: Contents) -> None:

@@ -30,7 +30,10 @@ _READABLE = "SELECT VALUE t.tableId FROM information_schema.user_tables AS t WHE
 
 @dataclass(frozen=True)
 class Scope:
-    """The connection that a query runs for. `ledger` has its token; `settings` are what SHOW returns."""
+    """The connection that a catalogue query runs for.
+
+    `ledger` is authenticated as the connection's user. `settings` are the values that SHOW returns.
+    """
 
     ledger: Ledger
     database: str
@@ -54,7 +57,7 @@ class Catalogue:
     async def describe(
         self, scope: Scope, statement: str, parameter_types: Sequence[str | int | None] = ()
     ) -> Answer:
-        """The types of the parameters and columns."""
+        """Return an Answer with the types of a query's parameters and result columns, and no rows."""
         return await self.answer(Request(await _contents(scope), statement, list(parameter_types), None))
 
     async def run(

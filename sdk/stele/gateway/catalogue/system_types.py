@@ -47,7 +47,7 @@ STRINGS = ("char", "regproc", "pg_node_tree", "aclitem", "bpchar", "name", "varc
 VECTORS = {"int2vector": "int2", "oidvector": "oid"}
 """Arrays whose subscripts start at 0."""
 RECORD = "record of "
-"""Prefix of the type of `_pg_expandarray`'s pairs, as in "record of int2"."""
+"""Prefix of type names like "record of int2", for the (element, index) rows of `_pg_expandarray`."""
 NO_FUNCTION = "-"
 """The regproc with the OID 0."""
 

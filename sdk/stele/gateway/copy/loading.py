@@ -182,7 +182,10 @@ class Loader:
             self._committed = self._written
 
     async def located(self, refusal: Refusal, line: int, values: Row, column: str = "") -> Refusal:
-        """Add the line and column to a row's error. As in PostgreSQL, a bad value is reported first."""
+        """Return a row's error with its line and column added.
+
+        As in PostgreSQL, if the row has an invalid value, the error for that value replaces `refusal`.
+        """
         place = len(values)
         while place and (found := await self._bad_value(values[:place])):  # A node follows the table's order.
             refusal, place = found

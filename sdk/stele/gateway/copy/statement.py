@@ -26,7 +26,7 @@ class Copy(NamedTuple):
 
 
 def quoted(names: Iterable[str]) -> str:
-    """A list of names in SQL."""
+    """Join names with commas, quoted as SQL identifiers where necessary."""
     return ", ".join(map(quote_ident, names))
 
 

@@ -59,7 +59,10 @@ class Transfer:
                 await self.executor.check_syntax(copy.query, offset + copy.query_offset)
 
     async def run(self, portal: Portal, *, is_last: bool) -> str:
-        """Run a COPY, and return its tag."""
+        """Run a COPY, and return its command tag, such as "COPY 3".
+
+        `is_last`: no further statement joins the implicit transaction.
+        """
         copy = parse(portal.statement.text, portal.statement.offset)
         self.metrics.statements.inc()
         try:

@@ -62,7 +62,7 @@ class Revision(msgspec.Struct, array_like=True, frozen=True, gc=False):
 
 
 class Doubt(NamedTuple):
-    """Data that no hash confirms, or that is missing. `document` is an id, or empty."""
+    """A part of a QLDB block that is missing or not covered by its hashes. `document` is an id, or empty."""
 
     what: str
     document: str = ""
@@ -95,7 +95,7 @@ class Block(msgspec.Struct, array_like=True, frozen=True):
     """The changed table definitions, if the block was written through Stele's own API; otherwise None."""
 
     system_tables: list[str] = []
-    """The ids of the tables that a block written through Stele's own API claims are system tables."""
+    """Ids of tables that the block marks as system tables. Only for blocks written through Stele's API."""
 
 
 REDACTED = "content that was redacted in QLDB"
@@ -179,7 +179,7 @@ def check_block(value: IonValue, *, is_json: bool = False, redactions: Redaction
 
 
 def _check_native(block: Block, members: dict[str, Any], redactions: Redactions) -> Block:
-    """Add the revisions and tables of a block that was written through Stele's API."""
+    """Verify a block written through Stele's API. Return `block` with its revisions and tables added."""
     _members(members, "the block", _REQUIRED | {NATIVE}, _REQUIRED)
     native = NativeBlock.of(members[NATIVE])
     header, tables = native.check(members["entriesHash"])
@@ -208,7 +208,7 @@ def _check_native(block: Block, members: dict[str, Any], redactions: Redactions)
 def _check_transaction(
     block: Block, members: dict[str, Any], redactions: Redactions, *, is_json: bool
 ) -> Block:
-    """Add the revisions and statements of a block in QLDB's own format."""
+    """Verify a block in QLDB's own format. Return `block` with its revisions and statements added."""
     entries, timestamp_us = members["entriesHashList"], block.timestamp_us
     information = members.get("transactionInfo")
     for name in ("transactionInfo", "redactionInfo"):

@@ -14,7 +14,7 @@ from stele.qldb.export.import_line import with_time
 _MILLISECOND_US = 1_000
 
 _WAITING_MAX = 1_000
-"""The most blocks buffered to receive distinct times within a millisecond: one per microsecond."""
+"""The most blocks to buffer for one millisecond: each needs a microsecond of its own."""
 
 
 class BlockTimes:
@@ -37,7 +37,7 @@ class BlockTimes:
         return ready
 
     def rest(self) -> list[bytes]:
-        """Flush the buffered import lines of one millisecond, with adjusted block times.
+        """Flush the buffered blocks, which share a millisecond. Return their lines with adjusted times.
 
         The last block with revisions gets the exact millisecond. Earlier blocks are spread evenly over up to
         one preceding millisecond, leaving gaps for the table-creating blocks that the server inserts. Later

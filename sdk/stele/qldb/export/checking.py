@@ -1,4 +1,4 @@
-"""Check pieces of files in parallel processes. Results are returned in order."""
+"""Verify the block hashes in chunks of a QLDB export in parallel processes. Results keep their order."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ _ALONE_SIZE_BYTES = 256 << 10
 """This much input is checked in this process, because starting workers would take longer."""
 
 _AHEAD = 2
-"""Pieces per process that are being checked, or whose results are waiting."""
+"""The most file chunks in flight per worker process, including those whose results are not yet read."""
 
 
 class FilePiece(NamedTuple):
-    """Whole values of a file, or the error that prevented reading them."""
+    """A chunk of an export file with complete Ion values, or the error that prevented reading it."""
 
     file: DataFile
     found: Piece | VerificationError

@@ -31,7 +31,7 @@ class Definitions:
         """By name: the id of the newest table with documents."""
 
         self._places_taken: Counter[str] = Counter()
-        """Counts, by QLDB table id, how often the table became the one that receives its name's writes.
+        """Counts, by QLDB table id, how often writes under a table name switched to this table.
 
         Tables can share a name through DROP and UNDROP. Each switch needs a new table in the ledger.
         """
@@ -44,7 +44,7 @@ class Definitions:
 
         self._notes: list[str] = []
         self._unclear: set[str] = set()
-        """Tables that lost an unknown index: DROP INDEX gives only an id, which occurs nowhere else."""
+        """Tables with a DROP INDEX whose index is unknown, because its id occurs nowhere else."""
 
         self._restored_ids: set[str] = set()
 
@@ -67,7 +67,7 @@ class Definitions:
     def emptied(self) -> dict[str, bytes]:
         """The tables that had documents, were dropped, and were then recreated and left empty.
 
-        Maps each name to the id of the Stele transaction that creates the earlier, dropped table.
+        Maps each name to a transaction id that identifies the old table: the id of its creation in Stele.
         """
         return {
             name: self._creator(name)
@@ -84,7 +84,10 @@ class Definitions:
         }
 
     def _creator(self, name: str) -> bytes:
-        """The id of the transaction that creates the table last written as `name`. Raises InvalidId."""
+        """Return the id of the transaction with which the import creates table `name`. Raises InvalidId.
+
+        If several tables have had that name, this means the table that was written to last.
+        """
         table_id = self._newest[name]
         found = id_bytes(table_id)
         for _ in range(self._places_taken[table_id] - 1):
@@ -102,7 +105,7 @@ class Definitions:
             self.tables.setdefault(name, self.dropped.pop(name, []))
 
     def set_table(self, entry: TableEntry) -> None:
-        """Apply a revision of Stele's catalogue."""
+        """Update the tracked tables and indexes from a table definition in Stele's own format."""
         name = entry.name
         if entry.system:
             return

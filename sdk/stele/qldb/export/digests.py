@@ -87,7 +87,7 @@ def _stored(url: str) -> list[_File]:
 
 
 def _is_shown(name: str) -> bool:
-    """Whether a file is not hidden, as .DS_Store is."""
+    """Whether a file is visible: its name does not start with a dot."""
     return not name.startswith(".")
 
 

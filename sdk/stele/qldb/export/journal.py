@@ -22,7 +22,7 @@ _DELETED = -1
 
 
 class Unverified(msgspec.Struct, frozen=True):
-    """Data that no hash confirms: its kind, its count, and the first blocks and documents with it."""
+    """One kind of data that the export's hashes do not cover, with its count and first occurrences."""
 
     what: str
     count: int
@@ -82,7 +82,7 @@ class Journal:
         self._subtrees: list[tuple[int, bytes]] = []
         self._timestamp_us = 0
         self._confirmed_us = self._unconfirmed_us = 0
-        """The latest write time that a hash confirms, and the latest that no hash confirms."""
+        """The latest commit times so far: among those covered by a hash, and among those not covered."""
 
         self.definitions = Definitions()
         self._counts: Counter[str] = Counter()
@@ -121,7 +121,7 @@ class Journal:
         return found
 
     def report(self) -> JournalReport:
-        """The result, after the last block."""
+        """Summarize the verification of the journal. Call it after the last block has been added."""
         for each in self._digests[self._compared :]:
             why = "its block is not among those that were exported"
             if self.first:
@@ -145,9 +145,9 @@ class Journal:
         return sorted(self._without_content) if self._is_of_stele else []
 
     def _check_of_stele(self, block: Block) -> None:
-        """Check that a block exported by Stele has its transaction and consistent table ids.
+        """Check a block exported by Stele for missing `transactionInfo` and inconsistent table ids.
 
-        The block's hashes prove neither. Raises VerificationError.
+        The block's hashes reveal neither fault. Raises VerificationError.
         """
         if not self._partial and any(each.what == SYSTEM for each in block.doubts):
             raise Incomplete("its transaction is missing; to import the block without it, add --partial")

@@ -1,8 +1,8 @@
 """Restore the types of members in blocks that were exported as JSON.
 
 QLDB wrote hashes as base64 and times as strings. With the types restored, all hashes can be verified except
-those of documents: whether a string in a document was a timestamp or a symbol is lost. For the most frequent
-types, a guess that leads to the document's hash is right.
+those of documents: whether a string in a document was a timestamp or a symbol is lost. This module guesses
+the most frequent types, and accepts a guess if it reproduces the document's hash.
 """
 
 from __future__ import annotations

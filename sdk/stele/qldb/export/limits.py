@@ -22,7 +22,7 @@ SYMBOLS_SIZE_BYTES_MAX: Final = 4 << 20
 """The maximum total size of the symbol tables in effect at once in binary Ion."""
 
 NOTES_SHOWN_MAX: Final = 100
-"""Blocks, and documents, that a report lists for each kind of unverified data. The count includes all."""
+"""The most blocks, and documents, that a report lists per kind of unverified data. It still counts all."""
 
 DOCUMENTS_COUNTED_MAX: Final = 20_000_000
-"""Documents whose versions are compared. A million of them take 130 MB of memory."""
+"""The most documents that are checked for gaps in their versions. A million take 130 MB of memory."""

@@ -99,7 +99,7 @@ def _blocks(name: str) -> tuple[int, int]:
 
 
 def _has_blocks_of(files: list[DataFile], name: str) -> bool:
-    """Whether consecutive files have all blocks of the file with this name."""
+    """Whether `files`, which are consecutive, cover the block range stated in the file name `name`."""
     first, last = _blocks(name)
     return files[0].first <= first and last <= files[-1].last
 

@@ -54,7 +54,7 @@ class Wanted(msgspec.Struct, array_like=True):
 
 
 def check_piece(piece: Piece, wanted: Wanted) -> Checked:
-    """Check the blocks of a piece, up to the first invalid one."""
+    """Parse a chunk of an export file, and verify each block's hashes. Stops at the first invalid block."""
     data = piece.data
     blocks: list[Block] = []
     values: list[IonValue] = []

@@ -12,7 +12,7 @@ from stele.qldb.ion_guard import VERSION_MARKER, check_binary, read_var_uint
 from stele.qldb.limits import VAR_UINT_SIZE_BYTES_MAX
 
 PIECE_SIZE_BYTES = 128 << 10
-"""Size of the values passed on together, unless a single one is larger."""
+"""Target size of the chunks into which an export file is split. A larger Ion value stays whole."""
 
 _STRUCT, _ANNOTATED = 0xD, 0xE
 _LENGTH_FOLLOWS, _TYPED_NULL, _SORTED_STRUCT = 14, 15, 0xD1

@@ -73,7 +73,7 @@ class NodeReadsLess(Exception):
 
 
 class Unsettled(Unavailable):
-    """The ledger changes too often for proofs as of one checkpoint."""
+    """The ledger changed too often to fetch all of a query's proofs at the same checkpoint."""
 
 
 class _Outdated(Exception):
@@ -88,8 +88,8 @@ class Answering:
     """Evaluates one query in the client, on proved ranges of indexes.
 
     Batches of rows go to `emit`, except for the last batch, which `rows` returns. With `for_receipt`,
-    `proofs` keep their Merkle tree nodes. `ask_node` runs an unproved query as of a block, for facts about
-    a table that is read only by key.
+    `proofs` keep their Merkle tree nodes. `ask_node` runs an unverified query on the server as of a block.
+    For tables that are read without a provable index, it counts erased documents and checks if fields exist.
     """
 
     def __init__(
@@ -339,7 +339,7 @@ class Answering:
 
 
 def _seeks_keys(trial: Trial) -> bool:
-    """Whether the client scanned a whole table of which the server would read only a key range or page."""
+    """Whether the client scanned a whole table where the server would need only a key range or a page."""
     statement = trial.statement
     return any(
         each.access.fields or (each.access.order and statement.is_page)

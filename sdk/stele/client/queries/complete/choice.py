@@ -19,7 +19,10 @@ If the answer must be proved complete, it raises NotProvable instead of scanning
 
 
 async def past_rows(by_documents: ByDocuments, *, complete: bool) -> Rows:
-    """The verified rows as of an earlier moment."""
+    """Run a query as of a past block or time through `by_documents`, which proves each document.
+
+    Raises NotProvable if the result must be proved `complete` and that needs an index.
+    """
     try:
         return await by_documents()
     except Invalid as error:

@@ -21,9 +21,9 @@ from stele.verify.statement_proof import PARTS_MAX, ShownPart, StatementProof
 
 
 async def make_receipt(answering: Answering, asked: Asked, guard: Guard) -> bytes:
-    """Run a query on range proofs, and encode them as a receipt.
+    """Evaluate a query on proved index ranges, and return a receipt with the rows and proofs.
 
-    Raises Invalid, and the errors of a complete query.
+    Raises Invalid, NotProvable, and the other errors of `Answering.rows`.
     """
     try:
         check_repeatable(asked.text)

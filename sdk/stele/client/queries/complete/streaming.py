@@ -14,13 +14,16 @@ from stele.complete.parts import Entry, entries_of
 from stele.complete.trial import StreamedTrial, Trial
 
 ROWS_AT_ONCE = 256
-"""Bounds the rows that wait in memory, and those that are evaluated on the event loop."""
+"""Rows per batch when streaming. A query over more rows runs in a thread, off the event loop."""
 
 
 async def stream(
     trial: Trial, proof: ProvedRanges, take: Callable[[list[Any]], Awaitable[None]], *, typed: bool
 ) -> list[str]:
-    """Pass the rows to `take`, and return the warnings. Raises QueryError and the errors of the proof."""
+    """Evaluate a query while its proof arrives, and pass batches of result rows to `take`.
+
+    Returns the query's warnings. Raises QueryError, and the errors of reading and verifying the proof.
+    """
     loop = asyncio.get_running_loop()
     # The thread has one message at a time: a future for more entries, or None when it has rows or an error.
     messages: asyncio.Queue[Future[list[Entry]] | None] = asyncio.Queue(1)
