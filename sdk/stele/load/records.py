@@ -298,7 +298,7 @@ class Records:
             return self._refused(number, "is nested too deeply")
 
     def _table_lines(self, source: Source) -> Iterator[Line]:
-        """Yield a bulk load line for each row. Without a key template, the server generates the keys."""
+        """Yield a bulk load line for each row. If no rule derives the keys, the server generates them."""
         records = TableRecords(source, self._options, self._target, self._rule, self._warn)
         self._rule = records.rule
         records.check()

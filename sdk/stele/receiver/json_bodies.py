@@ -87,6 +87,7 @@ def _unwrapped(text: bytes, paths: Sequence[str]) -> Iterator[bytes]:
     """Yield the records in the arrays at `paths`, as in `{"Records": […]}`, or else the whole text.
 
     If the enclosing object has other members, yield it as a last record, with those arrays replaced by `[]`.
+    The members in _KUBERNETES_LIST_NAMES do not count.
     """
     scanner, records, wrapper = Scanner(text), Texts(), bytearray()
     copied_to, has_content = 0, False

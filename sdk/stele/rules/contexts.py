@@ -14,7 +14,7 @@ SOURCE_POSITION: Final = "position"
 
 
 def is_content(table_id: str, key: str, op: str, *, counts_position: bool = False) -> bool:
-    """Whether a revision holds user data, as every put does but a deletion does not.
+    """Whether a revision of a user's table holds user data, as a put does but a deletion does not.
 
     The put that saves a PostgreSQL source's replication position counts only with `counts_position`.
 

@@ -50,7 +50,7 @@ class Layout:
         self.declared = {place: each for place, each in enumerate(found) if each and _types(each)}
         """The fields whose key encoding depends on the declaration, by position in the index."""
         self.types = {place: _types(each) for place, each in self.declared.items()}
-        """The declared types of the indexed fields, by position. Equal `types` give equal index keys."""
+        """The decimal and time types in `declared`, by position. Equal `types` give equal index keys."""
         names = list(dict.fromkeys([ION, *(path[0] for path in paths)]))
         self._decode_members = _decoder_of(names)
         self._getters = [attrgetter(_member(names.index(path[0]))) for path in paths]

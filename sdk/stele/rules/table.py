@@ -59,7 +59,7 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     released_by: tuple[Signature, ...] = ()
     """The signatures that approve the release of a legal hold, if this revision releases one."""
     released_in: str | None = None
-    """The id of the ledger copy for which a hold's release was signed. Imports and recoveries change it."""
+    """The id of the ledger copy for which `released_by` signed. An import or recovery makes a new copy."""
     declaration: Declaration | None = None
     write_once_seq: int | None = None
     """The block after which a key of the table gets no second revision."""
@@ -68,8 +68,8 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
     counters: bool = False
     """Whether this is the system table that holds the counters of identity columns.
 
-    `system` stays false for this table, because older verifiers refuse unknown system tables. They treat it
-    as a user's table instead. Older nodes refuse the entry.
+    `system` is then true in memory, but `encode` omits it, because older verifiers refuse unknown system
+    tables. They treat the table as a user's table instead. Older nodes refuse the entry.
     """
 
     def __post_init__(self) -> None:

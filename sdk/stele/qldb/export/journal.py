@@ -82,7 +82,7 @@ class Journal:
         self._subtrees: list[tuple[int, bytes]] = []
         self._timestamp_us = 0
         self._confirmed_us = self._unconfirmed_us = 0
-        """The latest commit times so far: among those covered by a hash, and among those not covered."""
+        """The latest commit times of blocks with revisions: those covered by a hash, and those not."""
 
         self.definitions = Definitions()
         self._counts: Counter[str] = Counter()

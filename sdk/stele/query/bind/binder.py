@@ -35,7 +35,7 @@ class Role(Enum):
     """An entire SELECT item or aggregate argument, as in `SUM(a)`. It cannot refer to the outer query."""
 
     ELEMENT = auto()
-    """The name is the entire expression of SELECT VALUE, and often means a whole document."""
+    """The entire expression of SELECT VALUE. It is restricted like COLUMN, but is often a whole document."""
 
     COLLECTION = auto()
     """A place that takes a collection, so the name may be a table."""

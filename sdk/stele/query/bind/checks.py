@@ -241,7 +241,10 @@ def check_column(binder: Binder, node: Node) -> None:
 
 
 def check_candidates(binder: Binder, node: Node, scope: Scope) -> None:
-    """In a write, refuse whole rows or a table on the right side of IN."""
+    """In a write, refuse `x IN t` for a table `t`, and `x IN (SELECT * FROM t)`.
+
+    `node` is the right side of IN. These forms compare `x` with whole rows, which a scalar never equals.
+    """
     if not _has_all_of_one(binder, node):
         check_column(binder, node)
     if binder.dialect.refuses_ambiguity and (message := _table_behind_in(node, scope)):

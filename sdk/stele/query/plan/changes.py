@@ -64,7 +64,7 @@ Updated = Callable[[Change, Change], Value]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Merge(Insert):
-    """An INSERT with ON CONFLICT. The callback `resolve` turns the proposed rows into changes.
+    """A PostgreSQL INSERT, with or without ON CONFLICT. `resolve` turns the proposed rows into changes.
 
     `updated` is the DO UPDATE expression. `excluded` binds the proposed document and its key.
     `target` binds the stored document and its key in DO UPDATE, but the resulting document in RETURNING.

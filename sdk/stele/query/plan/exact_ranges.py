@@ -264,7 +264,7 @@ def _declared(declaration: Declaration, steps: Steps) -> Column | None:
 
 
 def _is_prefix(tests: Sequence[_Predicate]) -> bool:
-    """Whether the conditions use a prefix of the index: `=` on every field before the last field tested."""
+    """Whether every index field before the last field tested has a condition with `=`, IN or IS NULL."""
     return _equal_places(tests).issuperset(range(max([each.place for each in tests], default=0)))
 
 

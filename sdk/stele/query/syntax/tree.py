@@ -190,7 +190,7 @@ class Call(Node):
     """A function call.
 
     `option` is a keyword among the arguments, such as LEADING in TRIM or YEAR in EXTRACT. `routine` is the
-    implementation, if already resolved (as in aggregates and windows). `function` is then the routine's name.
+    implementation, if already resolved; `function` is then its name. Aggregate and Window use it likewise.
     """
 
     function: str

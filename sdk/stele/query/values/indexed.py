@@ -90,7 +90,7 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
     has_number_texts: bool = False
     """Whether the field may have numeric strings, such as "12.5"."""
     has_ion_numbers: bool = False
-    """Whether the indexed field holds any Ion numbers that are stored as JSON strings."""
+    """Whether the field may have Ion numbers that are stored as JSON strings."""
     has_inner_texts: bool = False
     """Whether the field may have arrays or objects that contain times, or Ion numbers stored as strings."""
     has_other_case: bool = False

@@ -24,7 +24,7 @@ No document or statement can have this name, because it is not valid Unicode.
 
 
 class Projection(NamedTuple):
-    """The field paths that a statement uses. `first` are those needed to filter rows; the rest can wait."""
+    """The field paths that a statement uses. Only those in `first` may be read before `complete`."""
 
     used: Paths = WHOLE
     first: Paths = WHOLE

@@ -29,7 +29,8 @@ _logger = logging.getLogger("stele.sink")
 def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collection[str]) -> None:
     """Record a series' deleted or inaccessible ledgers in the Delta table `lost_periods` under `root`.
 
-    Raises PeriodMissed if a ledger is not fully copied and not in `accepted_gaps`. Raises DestinationDown.
+    Raises PeriodMissed if a ledger is not fully copied, unless it is in `accepted_gaps` or was deleted before
+    the sink's first run. Raises DestinationDown.
     """
     table = Table.ensure(root.child(FOLDER), SCHEMA)
     is_first_run = table.seq < 0
