@@ -31,7 +31,7 @@ _log = structlog.get_logger("node.forgetting")
 
 
 class RequestExpiry:
-    """Deletes idempotency records older than `REQUESTS_KEPT_DAYS`, as a background task of the leader."""
+    """The leader's background task that deletes expired idempotency records after `REQUESTS_KEPT_DAYS`."""
 
     def __init__(
         self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause

@@ -39,7 +39,7 @@ After each pass, all nodes must rewrite database files to purge the erased bytes
 
 EXPIRY_POLL_S = 1.0
 EXPIRY_POLL_S_PER_TABLE = 0.01
-"""Multiplied by the number of tables, gives the interval between checks for expired contents."""
+"""Checks for expired contents are this far apart per table with expiry, but at least EXPIRY_POLL_S."""
 
 CURSORS_SAVED_S = 10.0
 STEPS_PER_TURN_MAX = 200

@@ -111,7 +111,10 @@ class Comparison:
                 history.first_failed = history.first_failed or saved
 
     def finish(self, report: ExportReport, warn: Warn) -> dict[str, Any]:
-        """Return the result fields to print. Raises VerificationFailed if a checkpoint does not match."""
+        """Return the result fields to print.
+
+        Raises VerificationFailed if a checkpoint does not match, unless an accepted fork explains that.
+        """
         self._judge_later(report)
         forks = self._forks_before(report)
         history = self._histories[forks]

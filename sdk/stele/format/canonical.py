@@ -174,7 +174,7 @@ def plain_values(text: bytes, values: Sequence[object], colons: int) -> list[byt
 
 
 def may_be_plain(text: bytes) -> bool:
-    """Whether JSON text is ASCII and contains no ".". Only such text is tried on the fast path."""
+    """Whether JSON text is ASCII and contains no ".". Only such text may be decoded as `PlainObject`."""
     # A point may belong to a fraction, which the decoder would refuse; failing costs more than it saves.
     return _POINT not in text and text.isascii()
 

@@ -286,7 +286,7 @@ class IndexTree:
 
 
 def _common(first: str, last: str) -> str:
-    """The longest common prefix of two strings."""
+    """The longest common prefix of two strings. Requires `first <= last`."""
     return next((first[:at] for at, digit in enumerate(first) if digit != last[at]), first)
 
 

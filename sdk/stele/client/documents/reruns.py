@@ -36,7 +36,7 @@ class Reruns:
 
         `error` is the exception caught, and `failure` is the exception that aborted the transaction, if any.
         There is a retry only if both are the same object, and only before the deadline. After the deadline, a
-        TransactionEnded is raised as Unavailable.
+        TransactionEnded is raised as Unavailable. RunAgain is retried at once, even after the deadline.
         """
         if error is not failure:
             raise error

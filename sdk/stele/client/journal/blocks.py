@@ -301,8 +301,8 @@ class Journal:
         ledger already has are skipped. Raises Conflict for blocks that are invalid or do not continue the
         ledger. `index`: build the indexes from now on, not at the end.
 
-        After `finish`, automatic erasure is paused until `Client.resume_expiry`. `moved` avoids the pause:
-        it states that the ledger has moved here from another cluster with all its legal holds.
+        After `finish`, automatic erasure in this ledger is paused until `Client.resume_expiry`. `moved`
+        avoids the pause: it states that the ledger has moved here with all its legal holds.
         """
         headers = {"Content-Type": "application/x-ndjson"} | ({"Stele-Move": "true"} if moved else {})
         query = {"finish": str(finish).lower()} | ({"index": "true"} if index else {})

@@ -124,8 +124,8 @@ class Deployment:
     async def _resolve_doubts(self, scripts: Sequence[Script]) -> None:
         """Settle scripts whose first DDL statement has an unknown outcome, before a different script runs.
 
-        If the statement has had no effect, it is cancelled. Otherwise a delayed request could still execute
-        it, or the next script's changes could be mistaken for its effect.
+        If the statement has had no effect, it is cancelled, so that a delayed request cannot execute it,
+        and the next script's changes cannot be mistaken for its effect.
         """
         records = await _records(self.ledger)
         pending, _ = compare(scripts, {key: each for key, each in records.items() if each.has_progress})

@@ -62,7 +62,7 @@ class Retentions:
     async def proved_table(self, table: str, key: Key = "-") -> Proven:
         """Prove a table's rules and a document's newest revision, even if the table was dropped.
 
-        The result's `holds` include their reason and scope, even where the ledger stores only a hash.
+        The result's `holds` include their reason and scope, even if the catalogue stores only a hash.
         """
         key = key_text(key)
         for _ in range(_OPEN_ATTEMPTS):

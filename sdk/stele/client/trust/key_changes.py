@@ -45,7 +45,8 @@ async def follow_keys(
     """Apply to a trust policy those key changes of the cluster that the policy's own quorum has cosigned.
 
     The result is saved in `memory`. Raises VerificationFailed if the quorum signed another key history than
-    the server shows, or if `usable` is set and a disaster recovery left too few of the policy's replicas.
+    the server shows. With `usable`, it also raises that error if there is no change to apply, and a disaster
+    recovery left too few of the policy's replicas.
     """
     policy = replace(policy, former=())
     text = str(policy)

@@ -1,4 +1,4 @@
-"""Remembers ledgers' block counts on disk, to detect that a folder or bucket was reset to an older state."""
+"""Remembers counts of blocks or saved checkpoints, to detect the rollback of a folder or bucket."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ _logger = logging.getLogger("stele.client")
 
 
 class SizeFile:
-    """A file with a ledger's id and last seen block count, to detect rollbacks. File errors are ignored."""
+    """A file with a ledger's id, and its last seen count of blocks or of saved checkpoints.
+
+    An unusable file only turns the rollback check off.
+    """
 
     def __init__(self, kind: str, location: Path | str, name: str) -> None:
         self._name = name

@@ -288,7 +288,10 @@ def _log_keys(contents: _Contents, verifier_key: str) -> list[str]:
 
 
 def _of_same_log(contents: _Contents, verifier_key: str) -> list[str]:
-    """Return the keys of `contents.checkpoints` that equal `verifier_key` or are rotations of it."""
+    """Return the keys of `contents.checkpoints` that equal `verifier_key` or are rotations of it.
+
+    Empty unless a saved policy update lists the public key of `verifier_key`.
+    """
     name, publics = verifier_key.partition("+")[0], set(map(_public_of, _log_keys(contents, verifier_key)))
     return [
         key for key in contents.checkpoints if key.partition("+")[0] == name and _public_of(key) in publics
