@@ -38,7 +38,11 @@ class Compaction:
         self._requests: deque[tuple[float, int]] = deque()
         self._overdue_index = 0
         self.is_space_short = False
-        """Whether disk space is low. The log is then compacted even if a member will need a snapshot."""
+        """Whether disk space is low.
+
+        If so, the log kept for a member that catches up is limited (LOG_PINNED_FACTOR), and requested
+        compactions do not wait `erasure_wait_s` for absent members.
+        """
 
     def request(self, index: int) -> None:
         """Requests deletion of the log up to `index`, once this member has applied a later command entry.
@@ -60,7 +64,8 @@ class Compaction:
         """Deletes the oldest log entries in one atomic batch (F6 in docs/internals/consensus.md).
 
         These are entries that every member has, and entries beyond the retained size (members that lack them
-        get a snapshot). A small deletion is postponed, unless it was asked for through `request`.
+        get a snapshot). Entries that `request` names are deleted too, however few; other small deletions are
+        postponed.
         """
         log, state = self._log, self._state
         held = min(state.retain_index, state.last_applied)

@@ -45,7 +45,7 @@ class _Revisions(msgspec.Struct):
 class History(NamedTuple):
     """A page of a document's revisions, each paired with its differences from the previous revision.
 
-    The differences are None if either revision's content is unavailable.
+    The differences are None if either revision's content is unavailable, or too large to compare.
     """
 
     revisions: list[tuple[_Revision, Changes | None]]

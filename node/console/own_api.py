@@ -42,7 +42,10 @@ CONSOLE_PAGES_PER_PRINCIPAL_MAX = 12
 """Pages of ledgers that one principal loads at once. Each may hold several answers of the API in memory."""
 
 CONSOLE_ANSWER_TIMEOUT_S = 60.0
-"""How long a console page waits for this node's API: twice the default timeout of a query."""
+"""How long a console page waits for this node's API: twice the default timeout of a query.
+
+The wait is extended for a query that requests a longer timeout.
+"""
 
 CONSOLE_MEMBER_TIMEOUT_S = 2.0
 """How long a page waits for the status of another member."""

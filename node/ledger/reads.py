@@ -47,7 +47,7 @@ class Reads:
         self._machine = machine
         self._turn = asyncio.Lock()
         self._waiting: list[asyncio.Future[None]] = []
-        """The strong reads of this iteration of the event loop."""
+        """A future for each strong read that will share the next confirmation of leadership (`_confirm`)."""
         self._confirming: set[asyncio.Task[None]] = set()
 
     @asynccontextmanager

@@ -29,7 +29,7 @@ QLDB_SESSION_LIFETIME_S = 900.0
 QLDB_TRANSACTION_LIFETIME_S = 30.0
 """How long a transaction may stay open, as in QLDB.
 
-After an expiry, drivers open another session, and report that the transaction took too long.
+Drivers report an expired transaction to their caller, but replace an expired session (the limit above).
 """
 
 QLDB_UNREAD_TOTAL_BYTES_MAX = 256 << 20

@@ -238,7 +238,7 @@ class Strand:
         return self._seqs[number]
 
     def block(self, number: int) -> Block:
-        """Read a block by its QLDB sequence number, with the data that GetBlock needs."""
+        """Read a block's data for GetBlock. `number` is its QLDB sequence number minus `first`."""
         seq = self._seqs[number]
         stored = self._journal.block(seq)
         header = parse_header(stored.header)

@@ -80,7 +80,10 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     """Whether indexes were left out of `tables` to force full scans. The scan limit does not apply."""
 
     postgres: Postgres | None = None
-    """If set, the first line of the answer has the columns, and rows are arrays of texts."""
+    """The options of a statement in PostgreSQL's dialect; None for other statements.
+
+    In that dialect, the result's first line describes the columns, and each row is an array of text values.
+    """
 
     describes: bool = False
     """Whether to run nothing, and to answer with a stele.wire.postgres.Description in place of rows."""
@@ -117,8 +120,8 @@ class Given(msgspec.Struct, frozen=True, tag=True):
 class Rows(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: result rows, a line of JSON each.
 
-    If a row's field types differ from the previous row's, its line is `<row><tab><types>`. The next message
-    has more rows, an answer or a refusal.
+    If a row's field types differ from the previous row's, its line is `<row><tab><types>`. More rows may
+    follow, and the statement always ends with an answer or a refusal.
     """
 
     lines: bytes

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from stele.query.plan.observed import Observed
 
 QUERY_WAY_SIZE_BYTES_MAX = 512
-"""The most bytes of filter conditions recorded per access pattern. Field names can have any length."""
+"""Filter conditions above this size are left out of the statistics: field names can have any length."""
 
 QUERY_WAYS_KEPT = 1_000
 """The maximum number of access patterns that a node remembers for advice on indexes."""

@@ -53,7 +53,10 @@ Such a block reached the ledger within the queried time range, but PostgreSQL co
 """
 
 SKIPPED_BYTES_PER_COST = 1_024
-"""Searching so many bytes of leaves takes about as long as decoding one leaf."""
+"""How many bytes of a block's undecoded leaves can be searched for one unit of cost.
+
+One unit is about the time that decoding one leaf takes.
+"""
 
 SOUGHT_DOCUMENTS_MAX = 64
 """The most documents whose changes are looked up by key. For more, scanning the blocks is cheaper."""

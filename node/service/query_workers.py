@@ -202,7 +202,7 @@ class QueryWorkers:
         raise Problem("overloaded", f"{limits.QUERIES_MAX} queries are running already")
 
     def _make_room(self, now_s: float) -> bool:
-        """Try to free a worker slot for a waiting query; return whether a slot was freed.
+        """Try to free a worker slot for a waiting query; return whether a slot is free or soon will be.
 
         Cancels a query whose client reads too slowly. Otherwise, a long query gives up its slot and continues
         at a lower CPU priority. If too many long queries are running, one is cancelled.
