@@ -114,8 +114,8 @@ def nonce_prefix(copy_id: str | None) -> str:
     """The prefix of the nonces of all approval requests in one copy of a ledger: "r" and a hash.
 
     Completed requests are deleted, so a node that checks a snapshot recognizes their signatures only by this
-    prefix. Signatures replayed from another copy or from part of a transaction cannot have it: copy ids and
-    transaction nonces are pure hex, so they never begin with "r".
+    prefix. Signatures replayed from another copy or from part of a transaction cannot have it. Another copy's
+    requests have a different hash. Copy ids and transaction nonces are hex, so they never begin with "r".
     """
     digest = hashlib.sha256(b"request " + (copy_id or "").encode()).hexdigest()
     return f"r{digest[:_NONCE_PREFIX_LENGTH]}"

@@ -231,7 +231,7 @@ class LedgerState:
 
     @property
     def has_rules(self) -> bool:
-        """Whether any table has legal holds or approval rules, or any table ever had a retention period."""
+        """Whether any table is write-once, has legal holds or approval rules, or ever had a retention."""
         return bool(self.row.keep_days) or any(each.entry.is_protected for each in self.tables.values())
 
     @property

@@ -45,7 +45,7 @@ def writes_contents(state: LedgerState, block: StoredBlock) -> bool:
 
 
 def find_written_at_us(disk: Disk, state: LedgerState) -> int:
-    """The time of the newest block that wrote documents, or 0. Scans the journal backwards to that block."""
+    """The time of the newest block for which `writes_contents` is true, or 0. Reads all later blocks."""
     blocks = (stored_block(disk, state.number, seq) for seq in reversed(range(state.size)))
     return next((each.commit().at for each in blocks if writes_contents(state, each)), 0)
 

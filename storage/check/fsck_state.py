@@ -81,7 +81,8 @@ class ReplayedState:
     def check_end(self, end: rows.JournalEnd) -> None:
         """Compares the stored state Merkle tree with the tree recomputed from the journal.
 
-        Both are as of the newest seal block. Each leaf page (bucket) that differs is added to the report.
+        The recomputed tree is as of the newest seal block. A stored leaf page (bucket) may be older, because
+        buckets are written back lazily. Each bucket that matches no permitted version is added to the report.
         """
         where = f"ledger {self._name!r}"
         if end.sealed != self.newest:

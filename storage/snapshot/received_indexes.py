@@ -50,10 +50,15 @@ def continued_indexes(own: LedgerState, received: Engine) -> Iterator[tuple[Tabl
 def update_indexes(
     disk: Engine, own: LedgerState, received: Engine, found: LedgerState, progress: Progress
 ) -> dict[bytes, KnownNodes | None]:
-    """Apply a snapshot's new blocks, which must be verified, to the local indexes that are still valid.
+    """Update this node's existing indexes for a snapshot's new blocks.
 
-    Maps each updated index's key prefix to a description of its Merkle tree, or None if it has no tree, for
-    `check_indexes`. Raises `DAMAGE`, and the errors of `RowWriter`.
+    `own` is the ledger in this node's database, `disk`. `found` is the same ledger in the new database,
+    `received`, to which the index rows are written. The caller must already have verified the new blocks.
+    Only the indexes that `continued_indexes` selects are updated.
+
+    Returns the updated indexes, so that `check_indexes` need not recompute them. Each key is an index's key
+    prefix. The value describes the index's Merkle tree, or is None if the index is not provable.
+    Raises an error listed in `DAMAGE` for a corrupt row, and the errors of `RowWriter`.
     """
     writer, known = RowWriter(received), dict[bytes, KnownNodes | None]()
     indexes: dict[int, list[Index]] = {}

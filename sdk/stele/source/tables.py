@@ -97,7 +97,7 @@ class Table:
         return Declaration(tuple(fields))
 
     def check_key(self) -> None:
-        """Raise UnfitTable unless the table has a unique key whose columns are all replicated."""
+        """Raise UnfitTable unless the table has a non-deferrable key whose columns are all replicated."""
         shown = f"table {self.schema}.{self.name}"
         if not self.key:
             raise UnfitTable(f"{shown} has no primary key or replica identity index: add one")

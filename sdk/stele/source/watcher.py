@@ -165,7 +165,10 @@ class Watcher:
             return True
 
     async def publish(self) -> None:
-        """Alter the publications to match the mirrored tables. A locked table waits for the next call."""
+        """Alter the publications to match the mirrored tables, one table at a time.
+
+        A locked table waits for the next call.
+        """
         if not (changes := self.surveyed.changes):
             return
         additions = [each for each in changes if each.is_addition]

@@ -95,7 +95,10 @@ class IndexReplay:
         self._hidden = Map(store, None, str, bool)
         """The keys of documents whose content is unavailable, such as erased or withheld content."""
         self.unfit = Map(store, None, str, bool)
-        """The keys of unindexable documents. Checking an index root fails while any remain."""
+        """The keys of unindexable documents. Checking an index root fails while any remain.
+
+        A valid journal has such a document only if its own block replaces it, or the index build has failed.
+        """
 
     def add(self, provable: Provable, key: str, content: Content | None) -> None:
         """Add a document to the index, which must not have it yet. None is erased or withheld content."""

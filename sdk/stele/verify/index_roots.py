@@ -93,7 +93,7 @@ class IndexRoots:
         return SavedRoots(self.counts, self._documents, erased)
 
     def restore(self, saved: SavedRoots, tables: Iterable[Table], seq: int) -> None:
-        """Resume checking index roots from the state saved at block `seq`. Restore `History` first."""
+        """Resume checking index roots from the state saved at seal block `seq`. Restore `History` first."""
         self.counts, self._documents = saved.counts, saved.documents
         for table_id, keys in saved.erased.items():
             self._erased_in(table_id).update(dict.fromkeys(keys, True))
@@ -155,7 +155,7 @@ class IndexRoots:
             self._remove(erasure.table, erasure.key, newest[1])
 
     def seal(self, seq: int, contents: Contents) -> None:
-        """Check all index roots as of block `seq`. Raises for a wrong, stale, missing or orphaned root."""
+        """Check index roots at seal block `seq`. Raises for a wrong, stale, missing or orphaned root."""
         self._sealed_seq = seq
         owned = {(each.definition.roots, root_key(each.definition)) for each in self._all()}
         for table_id, documents in self._documents.items():
