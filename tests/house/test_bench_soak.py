@@ -1,5 +1,7 @@
 """The soak hides no lost write, repeated write, long pause or failed step."""
 
+from contextlib import ExitStack
+from unittest.mock import AsyncMock, Mock
 from xml.etree import ElementTree
 
 import pytest
@@ -7,8 +9,10 @@ import pytest
 from bench import limits
 from bench.connection import BenchmarkError
 from bench.documents import key
+from bench.large_ledger.nodes import Code
 from bench.soak import judge, page, run, steps
 from bench.soak.record import Plan, Record, Usage
+from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Revision
 from chaos.checkers.leaks import Sample
 from chaos.history import Operation, Write
@@ -86,6 +90,54 @@ def test_a_run_that_never_began_has_a_page_with_its_failure(tmp_path):
 
 def test_the_soak_begins_with_the_newest_release():
     assert RELEASES[-1] == limits.SOAK_PREVIOUS_RELEASE
+
+
+def imitated(folder, *nodes):
+    """A soak whose cluster and commands do nothing."""
+    cluster = AsyncMock(nodes=[*nodes], folder=folder)
+    return steps.Soak(tiny(folder), Record(), cluster, Code("old", ""), Code("new", ""), ExitStack())
+
+
+@pytest.mark.parametrize(("failures", "verdict"), [([], "passed"), ([Anomaly("a", "b")], "failed")])
+def test_the_page_states_the_verdict(tmp_path, failures, verdict):
+    plan = tiny(tmp_path)
+    page.write(plan, [], Record(failures=failures), [])
+    assert f"The run {verdict}." in plan.output.read_text()
+
+
+@pytest.mark.parametrize(("step", "name"), [(steps.upgrade, "new"), (steps.rollback, "old")])
+async def test_each_node_starts_with_the_other_release(tmp_path, step, name):
+    soak, started = imitated(tmp_path, Mock(), Mock()), []
+    soak.cluster.start.side_effect = lambda node: started.append(node.code.name)
+    await step(soak)
+    assert started == [name, name]
+
+
+async def test_a_node_that_has_ended_is_a_failure(tmp_path):
+    soak = imitated(tmp_path, Mock(id="n0", is_running=False))
+    await run._revive(soak)
+    assert promises(soak.record.failures) == ["every node keeps running"]
+
+
+async def test_a_damaged_store_is_a_failure(tmp_path, monkeypatch):
+    soak, damage = imitated(tmp_path, AsyncMock()), Anomaly("every disk is clean", "planted")
+    monkeypatch.setattr(run.replicas, "check_disks", Mock(return_value=[damage]))
+    await run._audit(soak, tmp_path / "export", print)
+    assert damage in soak.record.failures
+
+
+async def test_the_findings_of_each_checker_reach_the_page(tmp_path, monkeypatch):
+    checkers = [each for each in dir(judge) if each.startswith("check_")]
+    for name in checkers:
+        monkeypatch.setattr(judge, name, Mock(return_value=[Anomaly(name, "planted")]))
+    monkeypatch.setattr(run, "machine", Mock(return_value=[]))
+    monkeypatch.setattr(run, "_commit", Mock(return_value="new"))
+    monkeypatch.setattr(run, "code_of", Mock(return_value=(Code("old", str(tmp_path)), tmp_path)))
+    monkeypatch.setattr(run, "fill", AsyncMock(side_effect=OSError("no cluster")))
+    plan = tiny(tmp_path)
+    with pytest.raises(BenchmarkError):
+        await run.run(plan, tmp_path, print)
+    assert [each for each in checkers if f"`{each}: planted`" not in plan.output.read_text()] == []
 
 
 @pytest.mark.slow
