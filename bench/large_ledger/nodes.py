@@ -75,6 +75,11 @@ class Node:
         return self._process is not None and self._process.poll() is None
 
     @property
+    def exit_status(self) -> int | None:
+        """The status with which the node last ended, negative for a signal. None while it runs."""
+        return None if self._process is None else self._process.poll()
+
+    @property
     def pid(self) -> int:
         if self._process is None or self._process.poll() is not None:
             raise BenchmarkError(f"node {self.id} does not run: {self.log.read_text()[-1000:]}")

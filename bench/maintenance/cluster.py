@@ -23,10 +23,13 @@ FILLED, LOADED, WRITTEN = "transfers", "loaded", "steady"
 """The tables of the first documents, of later bulk loads, and of single puts."""
 DISTINCT_FIELD = "note"
 
-_DOCUMENT_BYTES = json.dumps(DOCUMENT | {DISTINCT_FIELD: f"second instalment of {OWN_KEY}"}).encode()
 _FIRST_PORT = "first-port"
 """The stores contain the members' addresses, so each copy needs the same ports."""
 _AGE_S = 2 * 86_400
+
+
+def loaded_document(key: str) -> dict[str, object]:
+    return DOCUMENT | {DISTINCT_FIELD: f"second instalment of {key}"}
 
 
 async def until(is_done: Callable[[], Awaitable[bool]], what: str, timeout_s: float) -> None:
@@ -110,7 +113,7 @@ class Cluster:
             streams=1,
             documents=documents,
             first=await self.documents(table),
-            document=_DOCUMENT_BYTES,
+            document=json.dumps(loaded_document(OWN_KEY)).encode(),
         )
 
 

@@ -5,8 +5,9 @@ from itertools import pairwise, zip_longest
 
 from bench import limits
 from bench.documents import key
+from bench.maintenance.cluster import loaded_document
 from bench.soak.record import Record
-from chaos.checkers import ledger
+from chaos.checkers import leaks, ledger
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Journal, Revision
 from chaos.history import Operation
@@ -37,10 +38,34 @@ def check_writes(history: Sequence[Operation], revisions: Iterable[Revision]) ->
 
 
 def check_filled(revisions: Iterable[Revision], documents: int, erased_keys: set[str]) -> list[Anomaly]:
-    """Each of the first documents must have contents once, unless it was erased."""
-    stored = sorted(each.key for each in revisions if each.data is not None)
+    """Each of the first documents must have its contents once, unless it was erased."""
+    stored = []
+    for revision in revisions:
+        if revision.data == loaded_document(revision.key):
+            stored.append(revision.key)
+        elif revision.data is not None:
+            return [Anomaly("the filled documents stay", f"{revision.key} has other contents")]
     kept = (each for each in map(key, range(documents)) if each not in erased_keys)
-    for found, expected in zip_longest(stored, kept):
+    for found, expected in zip_longest(sorted(stored), kept):
         if found != expected:
             return [Anomaly("the filled documents stay", f"found {found} instead of {expected}")]
     return []
+
+
+def check_expired(revisions: Iterable[Revision], documents: int) -> Iterator[Anomaly]:
+    """Each expired document must keep its place in the journal, without contents."""
+    keys = set()
+    for each in revisions:
+        if each.data is not None:
+            yield Anomaly("expired contents are erased", f"{each.key} still has contents")
+            return
+        keys.add(each.key)
+    if len(keys) != documents:
+        yield Anomaly("expired revisions stay", f"the journal has {len(keys):,} of {documents:,} documents")
+
+
+def check_resources(record: Record) -> list[Anomaly]:
+    """Finds leaks of memory and threads."""
+    if not record.usage:
+        return [Anomaly("resources are measured", "no node was sampled")]
+    return leaks.check(each.process for each in record.usage)

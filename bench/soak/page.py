@@ -25,6 +25,7 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
     options = f"--documents {plan.documents} --minutes {plan.minutes:g} --rate-per-s {plan.rate_per_s:g}"
     failures = Counter(" ".join(str(each).replace("`", "'").split()) for each in record.failures)
     gaps = list(gaps_s(history, record))
+    slowest_s = max((each.completed_ns - each.invoked_ns for each in history), default=0) / 1e9
     lines = [
         "# Soak test\n",
         f"Three nodes with {plan.documents:,} documents ran under a steady load",
@@ -32,7 +33,8 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
         f"**The run {'failed' if failures else 'passed'}.**",
         f"The nodes acknowledged {sum(each.outcome == 'ok' for each in history):,} of {len(history):,} puts,",
         f"and a client verified {record.verified_reads:,} reads under a trust policy.",
-        f"The longest pause of writes was {max(length_s for _, length_s in gaps):.1f} seconds.",
+        f"The longest pause of writes was {max(length_s for _, length_s in gaps):.1f} seconds,",
+        f"and the slowest put took {slowest_s:.1f} seconds.",
         "Nodes and clients shared one machine, without TLS or access control.\n",
         *(f"- {each}" for each in notes),
         f'- Command: `make soak SOAK="{options} --previous {plan.previous}"`',

@@ -11,12 +11,12 @@ from pathlib import Path
 from bench import limits
 from bench.connection import BenchmarkError
 from bench.large_ledger.run import code_of
-from bench.maintenance.cluster import FILLED, LEDGER, WRITTEN, fill, opened
+from bench.maintenance.cluster import FILLED, LEDGER, LOADED, WRITTEN, fill, opened
 from bench.report import machine
 from bench.soak import judge, load, page
 from bench.soak.record import Event, Plan, Record
 from bench.soak.steps import SCHEDULE, Soak
-from chaos.checkers import leaks, replicas
+from chaos.checkers import replicas
 from chaos.checkers.anomaly import Anomaly, verdict
 from chaos.history import read_history
 from chaos.lab import builds
@@ -28,6 +28,7 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
     """Write the page. After any failure, keep the run's folder in `data`, and raise BenchmarkError."""
     for each in (data, plan.output.parent):
         each.mkdir(parents=True, exist_ok=True)
+    plan.output.unlink(missing_ok=True)  # An interrupted run must not leave the verdict of an earlier run.
     folder, record, commit = Path(tempfile.mkdtemp(prefix="soak-", dir=data)), Record(), _commit()
     notes = [*machine(folder), f"Commit: {commit}"]
     (folder / _HISTORY).touch()
@@ -35,9 +36,9 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
     for code in (previous, current):
         builds.compile_packages(code.python_path)
     stores = folder / "cluster"
+    expiring = int(plan.documents * limits.SOAK_EXPIRING_SHARE)
     with record.attempt("the run"), ExitStack() as added:
         report(f"filling {stores}")
-        expiring = int(plan.documents * limits.SOAK_EXPIRING_SHARE)
         await fill(previous, plan.documents, stores, folder, plan.wait_s, loaded=expiring, port=plan.port)
         async with opened(previous, stores, plan.wait_s) as cluster:
             soak = Soak(plan, record, cluster, previous, current._replace(name=commit), added)
@@ -55,8 +56,9 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
                 replicas.revisions_of(export, FILLED), plan.documents, record.erased_keys
             ),
         ),
+        *verdict("the expiry", lambda: judge.check_expired(replicas.revisions_of(export, LOADED), expiring)),
         *judge.check_service(history, record),
-        *leaks.check(each.process for each in record.usage),
+        *judge.check_resources(record),
     ]
     page.write(plan, notes, record, history)
     if record.failures:
@@ -96,7 +98,7 @@ async def _audit(soak: Soak, export: Path, report: Callable[[str], None]) -> Non
     with soak.record.attempt("the verification of the journal"):
         await soak.stele("export", LEDGER, "-o", export)
         await soak.stele("verify", LEDGER, "--policy", soak.policy, "--checkpoints", soak.checkpoints)
-    await soak.cluster.stop(*soak.cluster.nodes)
+    await soak.stop(*soak.cluster.nodes)
     soak.record.failures += replicas.check_disks({each.id: each.data for each in soak.cluster.nodes}, report)
 
 

@@ -16,6 +16,7 @@ from bench.maintenance.members import join
 from bench.maintenance.upkeep import until_complete
 from bench.soak.record import Plan, Record
 from bench.stele import NODES
+from chaos.checkers.anomaly import Anomaly
 
 
 @dataclass
@@ -42,6 +43,15 @@ class Soak:
     def checkpoints(self) -> Path:
         return self.cluster.folder / "checkpoints"
 
+    async def stop(self, *nodes: Node) -> None:
+        """Stop nodes, and record a failure for each node that crashed or had to be killed."""
+        await self.cluster.stop(*nodes)
+        self.record.failures += [
+            Anomaly("every node stops cleanly", f"{each.id} ended with status {each.exit_status}")
+            for each in nodes
+            if each.exit_status
+        ]
+
     async def stele(self, *arguments: object) -> None:
         """Run a command of this checkout, whichever code the nodes run. Raises CommandFailed."""
         options = ("--endpoints", self.spared.http.url, "--timeout-s", self.plan.wait_s)
@@ -51,18 +61,18 @@ class Soak:
 
 
 async def upgrade(soak: Soak) -> str:
-    return await _restart_with(soak.cluster, soak.current)
+    return await _restart_with(soak, soak.current)
 
 
 async def rollback(soak: Soak) -> str:
-    return await _restart_with(soak.cluster, soak.previous)
+    return await _restart_with(soak, soak.previous)
 
 
-async def _restart_with(cluster: Cluster, code: Code) -> str:
-    for node in cluster.nodes:
-        await cluster.stop(node)
+async def _restart_with(soak: Soak, code: Code) -> str:
+    for node in soak.cluster.nodes:
+        await soak.stop(node)
         node.code = code
-        await cluster.start(node)
+        await soak.cluster.start(node)
     return f"all nodes run {code.name}"
 
 
@@ -106,7 +116,7 @@ async def replacement(soak: Soak) -> str:
     await join(cluster, new)
     await cluster.client.remove_member(old.id)
     cluster.nodes.remove(old)
-    await cluster.stop(old)
+    await soak.stop(old)
     await soak.stele("policy", "update", soak.policy, "-o", soak.policy)
     return f"{name} replaced {old.id}"
 

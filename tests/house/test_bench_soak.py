@@ -10,6 +10,7 @@ from bench import limits
 from bench.connection import BenchmarkError
 from bench.documents import key
 from bench.large_ledger.nodes import Code
+from bench.maintenance.cluster import loaded_document
 from bench.soak import judge, page, run, steps
 from bench.soak.record import Plan, Record, Usage
 from chaos.checkers.anomaly import Anomaly
@@ -59,7 +60,22 @@ def test_each_put_must_be_in_the_journal_once(journal, broken):
 
 @pytest.mark.parametrize(("numbers", "failures"), [([0, 2], 0), ([0], 1), ([0, 2, 2], 1), ([0, 1, 2], 1)])
 def test_filled_documents_stay_unless_they_are_erased(numbers, failures):
-    assert len(judge.check_filled(map(stored, numbers), 3, {key(1)})) == failures
+    revisions = [stored(each)._replace(data=loaded_document(key(each))) for each in numbers]
+    assert len(judge.check_filled(revisions, 3, {key(1)})) == failures
+
+
+def test_a_filled_document_must_keep_its_contents():
+    assert judge.check_filled([stored(0)._replace(data=loaded_document(key(1)))], 1, set())
+
+
+@pytest.mark.parametrize(("contents", "failures"), [([None, None], 0), ([None, {}], 1), ([None], 1), ([], 1)])
+def test_expired_documents_lose_only_their_contents(contents, failures):
+    revisions = [stored(number)._replace(data=data) for number, data in enumerate(contents)]
+    assert len([*judge.check_expired(revisions, 2)]) == failures
+
+
+def test_a_run_without_samples_has_not_shown_that_nothing_leaks():
+    assert promises(judge.check_resources(Record())) == ["resources are measured"]
 
 
 @pytest.mark.parametrize(("seconds", "pauses"), [([5], 0), ([2, 8], 1), ([6], 1), ([4], 1), ([], 1)])
@@ -117,6 +133,13 @@ async def test_a_node_that_has_ended_is_a_failure(tmp_path):
     soak = imitated(tmp_path, Mock(id="n0", is_running=False))
     await run._revive(soak)
     assert promises(soak.record.failures) == ["every node keeps running"]
+
+
+@pytest.mark.parametrize(("status", "failures"), [(0, 0), (70, 1), (-9, 1)])
+async def test_a_node_must_stop_cleanly_for_its_upgrade(tmp_path, status, failures):
+    soak = imitated(tmp_path, Mock(exit_status=status))
+    await steps.upgrade(soak)
+    assert len(soak.record.failures) == failures
 
 
 async def test_a_damaged_store_is_a_failure(tmp_path, monkeypatch):
