@@ -196,18 +196,23 @@ def require(
         where += " as a whole"
     raise Problem(
         "forbidden",
-        f"{principal.name!r} lacks the permission {permission!r} on {where}, which the role "
-        f"{role_with(permission)!r} has{_advice_for_documents(permission, ledger)}",
+        f"{principal.name!r} lacks the permission {permission!r} on {where}, "
+        + _advice(permission, ledger, table),
         permission=permission,
     )
 
 
-def _advice_for_documents(lacking: Permission, ledger: str | None) -> str:
-    """A suffix for a 403 message that names the role needed for documents; may be empty."""
-    if ledger == ACCESS_LEDGER:
-        return "; its documents need the role 'admin'" if lacking in ("verify", "read") else ""
+def _advice(lacking: Permission, ledger: str | None, table: str | None) -> str:
+    """The end of a 403 message, which names the narrowest role that would suffice."""
+    if ledger == ACCESS_LEDGER and lacking == "read":
+        return f"which the role {'auditor' if table == LEDGERS_TABLE else 'admin'!r} on the cluster has"
+    advice = f"which the role {role_with(lacking)!r} has"
+    if lacking != "verify":
+        return advice
     # Statements ask for this permission first, and for those on their tables later.
-    return "; documents need the role 'reader' or 'writer'" if lacking == "verify" else ""
+    if ledger == ACCESS_LEDGER:
+        return f"{advice}; tokens and grants need the role 'admin'"
+    return f"{advice}; documents need the role 'reader' or 'writer'"
 
 
 def require_for_condition(principal: Principal, ledger: str, table: str, *, is_range: bool) -> None:

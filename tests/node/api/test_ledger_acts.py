@@ -99,3 +99,12 @@ def test_a_closed_period_does_not_advise_a_larger_quota(node, name, is_period):
 def test_roles_on_one_ledger_do_not_show_the_acts_on_others(node):
     send(node, "PUT", "own")
     assert node.send(node.token("tenant", "admin", "auditor", ledger="own"), "GET", RECORDS).status == 403
+
+
+@pytest.mark.parametrize(("table", "role"), [("ledgers", "auditor"), ("tokens", "admin")])
+def test_a_refusal_names_only_the_narrowest_role_that_suffices(node, table, role):
+    path = f"/v1/ledgers/$access/tables/{table}/documents"
+    node.send(node.rogue, "POST", "/v1/ledgers", {"name": f"act-for-{table}"})
+    refusal = node.send(node.token(f"asks-for-{table}", "reader"), "GET", path).json["detail"]
+    assert [each for each in ("reader", "auditor", "admin") if repr(each) in refusal] == [role]
+    assert node.send(node.token(f"reads-{table}", role), "GET", path).status == 200
