@@ -146,4 +146,5 @@ nav:
       - internals/consensus.md
       - internals/storage.md
       - internals/testing.md
+      - internals/soak.md
       - internals/decisions.md

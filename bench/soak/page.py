@@ -70,6 +70,8 @@ def growth(usage: Sequence[Usage]) -> Iterator[str]:
     yield f"Node {life[0].process.node} ran for {minutes:.1f} minutes without a restart."
     yield "The table compares its medians in two quarters of that time."
     yield "Each put adds a document, so the data directory and its table files grow with the ledger."
+    yield "Descriptors follow [those files and the clients' connections](../operate/sizing.md#open-files)."
+    yield "The connections move with the leadership."
     yield f"A resource levels off if it grew by at most {limits.SOAK_LEVEL_GROWTH_MAX:.0%}.\n"
     yield "| resource | second quarter | last quarter | levels off |\n|:--|--:|--:|:--|"
     rows = {title: [*map(value, life)] for title, value in _RESOURCES.values()}

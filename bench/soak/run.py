@@ -28,8 +28,8 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
     """Write the page. After any failure, keep the run's folder in `data`, and raise BenchmarkError."""
     for each in (data, plan.output.parent):
         each.mkdir(parents=True, exist_ok=True)
-    plan.output.unlink(missing_ok=True)  # An interrupted run must not leave the verdict of an earlier run.
     folder, record, commit = Path(tempfile.mkdtemp(prefix="soak-", dir=data)), Record(), _commit()
+    plan.output.unlink(missing_ok=True)  # An interrupted run must not leave the verdict of an earlier run.
     notes = [*machine(folder), f"Commit: {commit}"]
     (folder / _HISTORY).touch()
     previous, current = (code_of(each, folder, folder)[0] for each in (plan.previous, None))
