@@ -101,7 +101,7 @@ def changes(
         warnings.filterwarnings("ignore", re.escape(ONLY_READABLE))
         found, who = client.ledger(ledger), client.whoami()
         if (ledger, table) == ("$access", "ledgers") and not has_role(who, ("admin", "auditor"), ledger):
-            complain("acts on whole ledgers need the role auditor or admin, on the cluster or on $access")
+            complain("acts on whole ledgers need the role auditor or admin on the cluster")
         name = None
         if table is not None:
             # Signatures cover no keys of unreadable tables, so they would confirm an empty list.
