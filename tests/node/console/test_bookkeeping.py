@@ -136,6 +136,7 @@ async def test_a_time_shows_the_columns_and_references_of_that_time(watched, nod
         assert [state for state, _ in await watched.badges()] == ["proved"]
     for name, content in (('"L7"', "old"), ("C 1?", "old")):
         await watched.page.get_by_role("link", name=name).first.click()
+        await watched.page.wait_for_load_state()
         assert content in await watched.page.inner_text("pre")
         await watched.page.go_back()
 
@@ -222,4 +223,5 @@ async def test_links_follow_the_escapes_of_primary_keys(watched, node):
     for name in ("a,b", "77", "5%/x"):
         await watched.open("/console/ledgers/plant/tables/stock")
         await watched.page.get_by_role("link", name=name, exact=True).click()
+        await watched.page.wait_for_load_state()
         assert name in await watched.page.inner_text("pre")

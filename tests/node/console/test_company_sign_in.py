@@ -107,6 +107,7 @@ async def test_a_statement_survives_the_end_of_the_session(node, provider, monke
         await sign_in(3)
         assert await page.input_value("#statement") == statement
         await page.get_by_role("button", name="Run").click()
+        await page.wait_for_selector("#result [data-more]", state="attached")  # It follows the last row.
         assert "Zoe" in await page.inner_text("#result")
 
 
