@@ -105,7 +105,7 @@ EXPIRY_ROWS_MAX = 500
 """The most rows that one expiry search step reads. Takes about 5 ms in a table of deleted documents."""
 
 SCAN_SIZE_BYTES_MAX = 8 << 20
-"""The most content that one read call may return. A single revision is returned whatever its size."""
+"""The most content that one read call may return. A single revision may exceed this limit."""
 
 INDEXES_PER_TABLE_MAX = 16
 INDEX_FIELDS_MAX = 8

@@ -216,7 +216,7 @@ class Sessions:
         self._end_early(idle)
 
     def _end_early(self, session: Session) -> None:
-        """End a session, and keep its id so that the client's next request is told that it expired."""
+        """End a session, and keep its id so that the client's next request gets an expiry error."""
         self.end(session.id)
         if len(self._expired) >= SESSIONS_EXPIRED_KEPT:
             del self._expired[next(iter(self._expired))]

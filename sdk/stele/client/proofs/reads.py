@@ -397,7 +397,7 @@ class ProvedReads:
 
 
 def _proved_seq(proven: Proven, asked: Question) -> int:
-    """Return the newest block as of which the answer is proved, whatever the server states.
+    """Return the newest block as of which the answer is proved, ignoring what the server states.
 
     If the read asked for a specific version or a point in time, this is the block of the revision found.
     """
