@@ -38,6 +38,8 @@ _RECOVERY_S_MAX = 20.0
 _RESTART_S_MIN = 0.005
 _GREETING_S_MAX = 0.05
 _LOST_S_MAX = 0.1
+_WINDOW_TICKS = 2
+"""Ticks until a follower acknowledges a window of snapshot chunks: one for a probe, and one for the write."""
 _DECLARED_ONE_IN = 6
 """Seeds with declared and write-once tables. These refuse more, so other rules are reached less often. Every
 second one of them has provable indexes."""
@@ -198,13 +200,16 @@ class World:
         raise Violation(f"the healed cluster did not come back in {recovery_s:.0f} s")
 
     def _snapshots_s(self) -> float:
-        """Seconds that it takes to send every node a snapshot, at the rate of this history.
+        """Seconds that it takes to send every node a snapshot, at the rate and window of this history.
 
         Twice, because a snapshot may be abandoned when its leader fails.
         """
         size_bytes = max(node.disk.size_bytes for node in self.nodes)
         sending_s = len(self.nodes) * size_bytes / self.weather.catch_up.rate_bytes_s
-        return 2 * (sending_s + self.weather.install_s)
+        chunks = size_bytes / self.limits["SNAPSHOT_CHUNK_SIZE_BYTES"]
+        windows = chunks / self.limits["SNAPSHOT_CHUNKS_IN_FLIGHT_MAX"]
+        acknowledging_s = windows * _WINDOW_TICKS * self.weather.timing.tick_s
+        return 2 * (max(sending_s, acknowledging_s) + self.weather.install_s)
 
     def _members(self) -> frozenset[str]:
         """Ids of the members of the cluster, which must all come back."""

@@ -1,4 +1,4 @@
-"""How long a healed cluster may take to come back: what its members lack, at the rate that is set."""
+"""How long a healed cluster may take to come back: what its members lack, at the set rate and window."""
 
 from __future__ import annotations
 
@@ -18,22 +18,24 @@ from tests.simulation.test_returns import MILD
 
 pytestmark = pytest.mark.system
 
-RATE_BYTES_S = 9_000
 REQUESTS = 150
 JOINING = 2
 LIMITS: dict[str, float] = {
     "LOG_RETAINED_ENTRIES": 2,
     "LOG_COMPACTION_STEP_ENTRIES": 2,
-    "SNAPSHOT_CHUNK_SIZE_BYTES": 5_000,
     "SNAPSHOT_CHUNKS_IN_FLIGHT_MAX": 1,
 }
 
 
-def test_members_that_need_everything_get_the_time_that_it_takes() -> None:
+@pytest.mark.parametrize(
+    ("rate_bytes_s", "chunk_size_bytes"), [(9_000, 5_000), (100_000_000, 200)], ids=["rate", "window"]
+)
+def test_members_that_need_everything_get_the_time_that_it_takes(rate_bytes_s, chunk_size_bytes) -> None:
     """Nothing is wrong but that they were added right before the faults ended."""
-    catch_up = CatchUp(RATE_BYTES_S, log_retained_size_bytes=1_000)
+    catch_up = CatchUp(rate_bytes_s, log_retained_size_bytes=1_000)
     world = World(1, 3, weather=replace(MILD, loss=0.0, duplication=0.0, catch_up=catch_up))
-    with SmallLimits(LIMITS):
+    world.limits = LIMITS | {"SNAPSHOT_CHUNK_SIZE_BYTES": chunk_size_bytes}
+    with SmallLimits(world.limits):
         world.start()
         world.scheduler.advance(2.0)
         leader = world.leader()
