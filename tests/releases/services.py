@@ -126,7 +126,7 @@ class Application:
 
     def check_transfers(self, ledger):
         """The ledger has each acknowledged transfer, no refused one, and each count exactly once."""
-        stored = set(ledger.query("SELECT VALUE id FROM transfers"))
+        stored = set(ledger.rows("SELECT VALUE id FROM transfers"))
         assert stored - set(self.unknown) == set(self.acknowledged)
         counts = [revision.data["transfers"] for revision in ledger.history("accounts", "1")]
         # A source's history begins with the count at its copy.
@@ -176,7 +176,7 @@ class Shipper:
         """Each acknowledged record is stored, and no period has a record twice."""
         stored = set()
         for ledger in periods:
-            numbers = list(ledger.query("SELECT VALUE id FROM events"))
+            numbers = list(ledger.rows("SELECT VALUE id FROM events"))
             assert len(numbers) == len(set(numbers)) > 0
             stored.update(numbers)
         assert stored - {self.acknowledged} == set(range(self.acknowledged))

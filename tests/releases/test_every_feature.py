@@ -427,7 +427,7 @@ def use_features_of_0_4(payer):
     assert payer.sql("INSERT INTO tickets (n) VALUES (7), (8) RETURNING id") == [(1,), (2,)]
     with connect() as client:
         inserted = "SELECT VALUE key FROM changes() WHERE table_name = 'transfers' AND operation = 'insert'"
-        assert set(client.ledger(PAYMENTS).query(inserted)) >= set(map(str, payer.acknowledged))
+        assert set(client.ledger(PAYMENTS).rows(inserted)) >= set(map(str, payer.acknowledged))
         (opened,) = json.loads(stele("period rotate audit --by year -o json"))
         client.ledger(opened["ledger"]).put("events", "first", {"upgraded": True})
     stele("period verify audit --policy policy")
