@@ -61,12 +61,19 @@ async def _refused(ledger: Ledger, key: str) -> _Told:
     return written.key, written.seq
 
 
+async def _invalid(ledger: Ledger, key: str) -> _Told:
+    """The node refuses this write before replication, so its answer overtakes those of earlier writes."""
+    written = await ledger.put(_TABLE, key, {"mark": key}, if_version=-1)
+    return written.key, written.seq
+
+
 _WAYS: tuple[Callable[[Ledger, str], Awaitable[_Told]], ...] = (
     _put,
     _write,
     _write_busy,
     _transact,
     _refused,
+    _invalid,
 )
 
 
@@ -107,7 +114,7 @@ class SharedClient:
     async def _call(self, ledger: Ledger) -> None:
         way = self._rng.choice(_WAYS)
         key = f"{way.__name__[1:]}-{next(self._numbers)}"
-        if way is _refused:
+        if way in (_refused, _invalid):
             self._unwritten.add(key)
         try:
             told, self._acknowledged[key] = await way(ledger.with_context({"caller": key}), key)

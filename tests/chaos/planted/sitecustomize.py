@@ -189,8 +189,8 @@ def revoked_token_counts() -> None:
 
     authenticated, known = Registry.authenticated, dict[str, Any]()
 
-    def remembering(self: Any, token: str, **options: Any) -> Any:
-        known[token] = authenticated(self, token, **options) or known.get(token)
+    def remembering(self: Any, token: str, *more: Any, **options: Any) -> Any:
+        known[token] = authenticated(self, token, *more, **options) or known.get(token)
         return known[token]
 
     Registry.authenticated = remembering  # type: ignore[method-assign]
