@@ -194,3 +194,15 @@ def test_a_migration_of_an_insert_only_table_neither_hides_an_update_nor_stops_t
         mirror.follow()
         assert sorted(kind for kind, _ in mirror.differences()) == ["extra", "missing"]
     assert mirror.rows("log").keys() == keys
+
+
+def test_compare_does_not_wait_in_vain_for_a_change_that_the_source_skips(mirror, monkeypatch):
+    monkeypatch.setattr("stele.source.stream.IDLE_INTERVAL_MIN_S", 0.1)
+    mirror.sql("CREATE TABLE u (id int PRIMARY KEY)")
+    mirror.follow("--table", "t", "--table", "u")
+    mirror.sql("INSERT INTO u VALUES (1)")
+    assert mirror.run("remove", "--table", "u").code == 0
+    with mirror.running():
+        done = mirror.run("compare", "--wait-s", 20, "-o", "json")
+    assert done.code == 0, done.err
+    assert (done.json["rows"], mirror.rows("u")) == (3, {})

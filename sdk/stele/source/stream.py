@@ -33,7 +33,8 @@ IDLE_INTERVAL_MIN_S = 10.0
 IDLE_INTERVAL_MAX_S = 3600.0
 """How often an idle source saves its WAL position.
 
-IDLE_INTERVAL_MIN_S applies instead once the WAL has grown by IDLE_WAL_BYTES.
+IDLE_INTERVAL_MIN_S applies instead once the WAL has grown by IDLE_WAL_BYTES, or the source has skipped the
+changes of a table that it no longer follows: a comparison waits for a position beyond all streamed changes.
 """
 
 _MESSAGES_PER_TURN = 200
@@ -58,6 +59,7 @@ class Stream:
         self._resumed = self._position = recorder.state.position
         self._resumed_lsn = self._queued_lsn = self._read_lsn = recorder.state.lsn
         self._queued_s = time.monotonic()
+        self._skipped_lsn = 0
         # A database restored from its files keeps its identity. To detect a restore, expect the last recorded
         # transaction to be sent again.
         last_lsn = parse_lsn(self._resumed.commit_lsn)
@@ -157,7 +159,8 @@ class Stream:
 
     async def _note_idle(self, *, is_urgent: bool) -> None:
         is_far = self._read_lsn - self._queued_lsn >= IDLE_WAL_BYTES
-        interval_s = IDLE_INTERVAL_MIN_S if is_far else IDLE_INTERVAL_MAX_S
+        has_skipped = self._skipped_lsn > self._queued_lsn
+        interval_s = IDLE_INTERVAL_MIN_S if is_far or has_skipped else IDLE_INTERVAL_MAX_S
         is_due = time.monotonic() - self._queued_s >= interval_s
         lsn, metrics = min(self._read_lsn, self._until_lsn), self._metrics
         complete_us = metrics.newest_at_us if lsn >= metrics.newest_lsn else 0
@@ -242,6 +245,7 @@ class Stream:
         elif not self._is_recorded:
             if self._changes:  # If their table is followed later, they must not look like a restore.
                 self._position = Position(self._position.lsn, lsn_text(commit.commit_lsn), self._open.xid)
+                self._skipped_lsn = commit.end_lsn
             await self._note_idle(is_urgent=False)
         self._begin = None
 
