@@ -8,6 +8,7 @@ from dataclasses import replace
 import pytest
 
 from chaos.simulation.faults import SmallLimits
+from chaos.simulation.violation import Violation
 from chaos.simulation.workload import Workload
 from chaos.simulation.world import World
 from consensus.config import CatchUp
@@ -52,3 +53,13 @@ def test_members_that_need_everything_get_the_time_that_it_takes(rate_bytes_s, c
         world.recover()
     assert world.counts["installed"] == JOINING
     assert world.scheduler.now > healed_at + 20.0
+
+
+def test_a_wide_window_of_small_chunks_does_not_excuse_a_stall(monkeypatch) -> None:
+    catch_up = CatchUp(100_000_000, log_retained_size_bytes=1_000)
+    world = World(1, 3, weather=replace(MILD, catch_up=catch_up, install_s=0.0))
+    world.limits = {"SNAPSHOT_CHUNK_SIZE_BYTES": 5_000, "SNAPSHOT_CHUNKS_IN_FLIGHT_MAX": 16}
+    monkeypatch.setattr(type(world.nodes[0].disk), "size_bytes", 2_000_000)
+    with pytest.raises(Violation, match="did not come back"):
+        world.recover()  # No node was started.
+    assert world.scheduler.now < 30.0
