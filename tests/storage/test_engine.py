@@ -357,8 +357,15 @@ def test_a_large_database_gets_larger_files(tmp_path: Path, monkeypatch: pytest.
     assert counts[1] <= 10
 
 
-def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keys of indexes have contents. RocksDB notes those at the ends of its files, also in hex."""
+@pytest.mark.parametrize("compacts_automatically", [True, False])
+def test_no_file_has_a_deleted_key_after_a_rewrite(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, compacts_automatically: bool
+) -> None:
+    """Keys of indexes have contents. RocksDB notes those at the ends of its files, also in hex.
+
+    Its info log gets a key when a manual compaction is split. Automatic compactions race for the same files,
+    so a split is certain only without them.
+    """
 
     def files_with_a_key() -> set[str]:
         forms = b"@example.com", b"@example.com".hex().upper().encode()
@@ -368,6 +375,8 @@ def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(limits, "COMPACTION_FILES_MAX", 100)
     monkeypatch.setattr(limits, "BASE_LEVEL_SIZE_BYTES", 100_000)
     engine = Engine(tmp_path)
+    if not compacts_automatically:
+        engine._database.set_options({"disable_auto_compactions": "true"})
     emails = [b"%02d@example.com" % n for n in range(80)]
     puts, deletes = Batch(), Batch()
     for email in emails:
@@ -378,7 +387,8 @@ def test_no_file_has_a_deleted_key_after_a_rewrite(tmp_path: Path, monkeypatch: 
         engine.write(batch)
         engine.rewrite([keys.EVERYTHING])
     assert files_with_a_key() == set()
-    assert b"will stop at '" in (tmp_path / "LOG").read_bytes(), "a compaction was split"
+    if not compacts_automatically:
+        assert b"will stop at '" in (tmp_path / "LOG").read_bytes(), "a compaction was split"
     engine.close()
 
 
