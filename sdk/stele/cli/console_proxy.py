@@ -21,6 +21,7 @@ from aiohttp import web
 from yarl import URL
 
 from stele.client.errors import FolderUnusable
+from stele.client.transport.connections import DuplexResponse
 from stele.client.transport.local import FolderConnector
 
 if TYPE_CHECKING:
@@ -117,6 +118,7 @@ async def serving_console(user: FolderUser) -> AsyncIterator[str]:
     log.addFilter(_omit_request)
     async with aiohttp.ClientSession(
         connector=FolderConnector(user, lambda _: None),
+        response_class=DuplexResponse,
         timeout=aiohttp.ClientTimeout(),  # The node limits a request's time, and the browser can cancel it.
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,

@@ -9,7 +9,8 @@ import socket
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
+from http.client import HTTPConnection, IncompleteRead
 from typing import Any
 
 import pytest
@@ -105,6 +106,27 @@ def test_a_forwarded_body_is_freed_at_once(cluster: list[ServedNode], fail: Any)
     leader, follower = leader_and_follower(cluster)
     leader.ledger("large")
     garbage.check_garbage(follower, fail, *(each for each in cluster if each is not follower))
+
+
+def test_a_load_ends_if_the_connection_to_the_leader_breaks_at_its_end(
+    cluster: list[ServedNode], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    _, follower = leader_and_follower(cluster)
+    read_on = forward._Body._read_on
+
+    async def break_at_the_end(body):
+        async for chunk in read_on(body):
+            yield chunk
+        body._answer.connection.transport.abort()
+
+    monkeypatch.setattr(forward._Body, "_read_on", break_at_the_end)
+    with closing(HTTPConnection("127.0.0.1", follower.port, timeout=20)) as sender:
+        sender.request("POST", "/v1/ledgers/books/bulk", b"1\r\n\n\r\n", {"Transfer-Encoding": "chunked"})
+        with sender.sock.dup() as upload, sender.getresponse() as response:
+            assert response.status == 200
+            upload.sendall(b"0\r\n\r\n")
+            with pytest.raises((IncompleteRead, ConnectionResetError)):
+                response.read()
 
 
 def test_a_load_ends_if_its_sender_leaves_just_as_the_leader_responds(

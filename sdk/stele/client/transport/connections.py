@@ -50,6 +50,26 @@ class _Request(aiohttp.ClientRequest):
             await super().write_bytes(writer, conn, content_length)
 
 
+class DuplexResponse(aiohttp.ClientResponse):
+    """A response that may begin during the request's upload, and fails if the upload closes the connection.
+
+    aiohttp closes the connection if it cannot send the end of a request's body, but leaves the response
+    open. Reading that response would wait forever, or raise RuntimeError.
+    """
+
+    async def start(self, connection: Connection) -> aiohttp.ClientResponse:
+        await super().start(connection)
+        if connection.protocol is None:
+            self._fail_if_incomplete()
+        else:
+            connection.add_callback(self._fail_if_incomplete)
+        return self
+
+    def _fail_if_incomplete(self) -> None:
+        if not self.content.is_eof() and self.content.exception() is None:
+            self.content.set_exception(_ConnectionLost("the connection was closed before the response ended"))
+
+
 class _ConnectionLost(aiohttp.ClientConnectionError):
     """The connection broke after the request may have been sent."""
 
@@ -126,6 +146,7 @@ class Connections:
                 headers={"User-Agent": f"stele-python/{__version__}", **self._headers},
                 proxy=None if self._folder else proxy_to_cluster(),
                 request_class=_Request,
+                response_class=DuplexResponse,
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=HANDSHAKE_TIMEOUT_S),
                 # Acknowledgements and export lines arrive in large reads.
                 read_bufsize=2**20,
