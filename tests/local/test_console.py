@@ -156,6 +156,31 @@ async def test_a_download_fails_if_the_node_ends_during_it():
                 await answer.read()
 
 
+async def test_a_response_fails_if_the_connection_breaks_at_the_end_of_an_upload(monkeypatch):
+    own, theirs = socket.socketpair()
+    reader, writer = await asyncio.open_connection(sock=theirs)
+    user = SimpleNamespace(connect=AsyncMock(return_value=own))
+    begun = asyncio.Event()
+    write_eof = aiohttp.http.StreamWriter.write_eof
+
+    async def break_at_the_end(stream, chunk=b""):
+        if stream.transport is not None and stream.transport.get_extra_info("socket").family == own.family:
+            await begun.wait()
+            stream.transport.abort()
+        await write_eof(stream, chunk)
+
+    monkeypatch.setattr(aiohttp.http.StreamWriter, "write_eof", break_at_the_end)
+    with closing(writer):
+        async with asyncio.timeout(10), serving_console(user) as address, aiohttp.ClientSession() as browser:
+            asked = asyncio.ensure_future(browser.post(address, data=b"form", chunked=True))
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n")
+            async with await asked as answer:
+                begun.set()
+                with pytest.raises(aiohttp.ClientPayloadError):
+                    await answer.read()
+
+
 def test_a_mistyped_folder_is_not_created(books):
     refused = command("console", STELE_LOCAL=books)
     assert (refused.code, refused.out, books.exists()) == (1, "", False)
