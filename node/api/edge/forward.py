@@ -49,7 +49,7 @@ from node.api.edge.route import (
 )
 from node.problems import TYPE_PREFIX, Problem
 from stele.client.limits import HANDSHAKE_TIMEOUT_S
-from stele.client.transport.connections import DuplexResponse, impatient_socket, sent_once
+from stele.client.transport.connections import duplex_session, impatient_socket, sent_once
 
 FORWARD_LEADER_POLL_S = 0.5
 """How often a forwarded request checks whether its leader still leads."""
@@ -121,9 +121,8 @@ class Forwarder:
         """The nodes that have not responded since the last request to them began."""
         # There is at most one connection for each client (node/upkeep/open_files.py). With a smaller limit,
         # slow clients could occupy all connections, and block the others.
-        self._session = aiohttp.ClientSession(
+        self._session = duplex_session(
             connector=aiohttp.TCPConnector(limit=0, socket_factory=impatient_socket),
-            response_class=DuplexResponse,
             auto_decompress=False,
             cookie_jar=aiohttp.DummyCookieJar(),
             # RFC 9112, section 9.3.1 lets aiohttp resend a PUT, but here that would be a second revision.

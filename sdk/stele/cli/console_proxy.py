@@ -21,7 +21,7 @@ from aiohttp import web
 from yarl import URL
 
 from stele.client.errors import FolderUnusable
-from stele.client.transport.connections import DuplexResponse
+from stele.client.transport.connections import duplex_session
 from stele.client.transport.local import FolderConnector
 
 if TYPE_CHECKING:
@@ -116,9 +116,8 @@ async def serving_console(user: FolderUser) -> AsyncIterator[str]:
     """Serve a local ledger's web console on a free loopback port; yield its URL, which contains a secret."""
     log = logging.getLogger(__name__)
     log.addFilter(_omit_request)
-    async with aiohttp.ClientSession(
+    async with duplex_session(
         connector=FolderConnector(user, lambda _: None),
-        response_class=DuplexResponse,
         timeout=aiohttp.ClientTimeout(),  # The node limits a request's time, and the browser can cancel it.
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,

@@ -50,14 +50,16 @@ class _Request(aiohttp.ClientRequest):
             await super().write_bytes(writer, conn, content_length)
 
 
-class DuplexResponse(aiohttp.ClientResponse):
-    """A response that may begin during the request's upload, and fails if the upload closes the connection.
+class _Response(aiohttp.ClientResponse):
+    """A response that fails if the request's upload closes the connection.
 
     aiohttp closes the connection if it cannot send the end of a request's body, but leaves the response
     open. Reading that response would wait forever, or raise RuntimeError.
     """
 
     async def start(self, connection: Connection) -> aiohttp.ClientResponse:
+        if connection.transport is None:  # From Python 3.12 on, the upload starts first.
+            raise _ConnectionLost("the connection was closed before the response began")
         await super().start(connection)
         if connection.protocol is None:
             self._fail_if_incomplete()
@@ -72,6 +74,11 @@ class DuplexResponse(aiohttp.ClientResponse):
 
 class _ConnectionLost(aiohttp.ClientConnectionError):
     """The connection broke after the request may have been sent."""
+
+
+def duplex_session(**options: Any) -> aiohttp.ClientSession:
+    """An aiohttp session for responses that may begin before the upload ends."""
+    return aiohttp.ClientSession(request_class=_Request, response_class=_Response, **options)
 
 
 async def sent_once(
@@ -140,13 +147,11 @@ class Connections:
             self._drop()
         if self._session is None:
             self._loop = loop
-            self._session = aiohttp.ClientSession(
+            self._session = duplex_session(
                 connector=self._connector(),
                 # Nodes send less to older clients, which have aiohttp's user agent.
                 headers={"User-Agent": f"stele-python/{__version__}", **self._headers},
                 proxy=None if self._folder else proxy_to_cluster(),
-                request_class=_Request,
-                response_class=DuplexResponse,
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=HANDSHAKE_TIMEOUT_S),
                 # Acknowledgements and export lines arrive in large reads.
                 read_bufsize=2**20,
