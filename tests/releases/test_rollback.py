@@ -1,4 +1,4 @@
-"""A cluster moves from 0.5.0 to this code, back and forward again, under writes.
+"""A cluster moves from a release to this code, back and forward again, under writes.
 
 A tree is the folder with a release's code, or None for this checkout.
 """
@@ -14,7 +14,7 @@ import pytest
 from stele.client import BlockingClient
 from storage.check import fsck
 from tests.cluster.members import LEDGER, NODE_MODULE, Members
-from tests.releases import V0_5, python, tree_of
+from tests.releases import V0_5, V0_6, python, tree_of
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
 
@@ -109,9 +109,10 @@ def check_restore(backup, tree, writer, policy):
 
 
 @pytest.mark.timeout(600)
-def test_a_cluster_moves_forward_back_and_forward_under_writes(tmp_path, monkeypatch):
+@pytest.mark.parametrize("release", [V0_6, pytest.param(V0_5, marks=pytest.mark.extended)])
+def test_a_cluster_moves_forward_back_and_forward_under_writes(release, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "memory"))
-    old, new, policy = tree_of(V0_5), None, tmp_path / "policy"
+    old, new, policy = tree_of(release), None, tmp_path / "policy"
     members = Members(tmp_path, log_retained_mib=1)
     members.trees = dict.fromkeys(members.http, old)
     urls = [*map(members.url, members.http)]

@@ -1,4 +1,4 @@
-"""The state machines of 0.5.0 and of this version make the same bytes from the same entries.
+"""The state machines of the previous release and of this version make the same bytes from the same entries.
 
 Each version has a store. After every kill or clean stop, the versions exchange their stores and continue.
 """
@@ -17,7 +17,7 @@ from storage.commands import decode_group
 from storage.store import Store
 from tests.forks import environment_of
 from tests.house.tree import ROOT
-from tests.releases import V0_5, python_command, tree_of
+from tests.releases import PREVIOUS, python_command, tree_of
 from tests.releases.same_bytes import replica
 from tests.releases.same_bytes.entries import MAIN, TABLES, Entries
 from tests.releases.same_bytes.replica import Report, Run, Step
@@ -44,7 +44,7 @@ COMMITS = {
     "seed", [0, *(pytest.param(each, marks=pytest.mark.extended) for each in range(1, 6))]
 )
 def test_both_versions_make_the_same_bytes_and_open_each_others_stores(seed, tmp_path):
-    release = tree_of(V0_5)
+    release = tree_of(PREVIOUS)
     runs, main_number = drawn(random.Random(seed), tmp_path / "leader")
     stores = [tmp_path / "first", tmp_path / "second"]
     for run in runs:
