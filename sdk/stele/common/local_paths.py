@@ -1,0 +1,66 @@
+"""Tell local paths from URLs. The file system would take s3://bucket for a folder named `s3:`."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable
+from functools import lru_cache
+from pathlib import PurePath
+
+from stele.common.errors import UsageError
+from stele.common.observer import log_warning
+
+_URL = re.compile(r"\s*([A-Za-z][\w+.:-]+:)[/\\]")
+"""Matches a URL, also after Path has folded its slashes. A single letter is a drive of Windows."""
+
+_MISTYPED_URL = re.compile(r"(?i)\s*(s3a?|gs|az|azure|adl|abfss?|https?|file)(:|//)")
+
+Refusal = Callable[[str], Exception]
+
+
+def local_path(
+    path: str | os.PathLike[str], error: Refusal = UsageError, advice: str = "give a local path"
+) -> str:
+    """Return the path of a local file or folder. Raises `error` if it is a URL.
+
+    A file or folder that already has such a name is accepted, with a warning in the log. Its path is returned
+    as an absolute path, so a later check accepts it.
+    """
+    text = os.fspath(path)
+    if url := _URL.match(text):
+        # The rest of a URL may contain a password.
+        refusal = f"{url[1]}//… is a URL, not a local file or folder: {advice}"
+        return _existing(text, error(refusal))
+    # Path would drop the ./ of ./s3:/bucket.
+    return os.path.abspath(text) if _URL.match(str(PurePath(text))) else text
+
+
+def path_unless_url(place: str | os.PathLike[str], error: Refusal = UsageError) -> str | None:
+    """For a place that may be a URL: return its local path, or None if it is a URL.
+
+    Raises `error` for a mistyped URL, unless a file or folder has that name.
+    """
+    text = os.fspath(place)
+    if "://" in text and not os.path.splitdrive(text)[0]:
+        return None
+    if _URL.match(text) or _MISTYPED_URL.match(text):
+        refusal = f"{text} is not a valid URL: write :// after the scheme, or ./ before a folder"
+        return _existing(text, error(refusal))
+    return local_path(text, error)
+
+
+def _existing(text: str, refusal: Exception) -> str:
+    if not os.path.exists(text):
+        raise refusal
+    path = os.path.abspath(text)
+    _warn_once(path)
+    return path
+
+
+@lru_cache(maxsize=64)
+def _warn_once(path: str) -> None:
+    log_warning(
+        f"warning: a path looks like a URL, but names the local {path}, and nothing is stored at the URL. "
+        "Move it, or give its absolute path"
+    )
