@@ -141,6 +141,8 @@ class ReplicaConfig:
     join: bool = False
     listens: bool = True
     """False for a server that never has peers."""
+    must_rejoin: bool = False
+    """True for a server that has lost a log. It waits as with `join`, and gives no vote for an empty log."""
 
     def __post_init__(self) -> None:
         ids = [peer.id for peer in self.peers]
@@ -165,8 +167,8 @@ class ReplicaConfig:
 
     @property
     def bootstrap(self) -> Membership:
-        """The membership to use while the log is empty: `peers`, or no members if `join` is set."""
-        if self.join:
+        """The membership to use while the log is empty: `peers`, or no members for a server that joins."""
+        if self.join or self.must_rejoin:
             return Membership()
         members = [Member(peer.id, peer.zone, peer.host, peer.port, peer.http) for peer in self.peers]
         return Membership(tuple(sorted(members, key=lambda each: each.id)))
@@ -205,7 +207,7 @@ class MemberStatus:
     hold; `caught_up`, whether that is near enough to the end of the log for a vote; `last_heard_s`, the
     seconds since it last answered (0 for the leader itself); `snapshotting`, whether it is sent a snapshot;
     `forgotten`, whether it lacks entries that it acknowledged; `snapshot_progress`, how far it is with a
-    snapshot.
+    snapshot; `failed_installations`, how often it has begun a snapshot again instead of installing it.
     """
 
     id: str
@@ -219,6 +221,7 @@ class MemberStatus:
     standby: bool = False
     forgotten: bool = False
     snapshot_progress: SnapshotProgress | None = None
+    failed_installations: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -76,11 +76,14 @@ class RaftCore:
         snapshot_source: SnapshotSource | None = None,
         snapshot_sink: SnapshotSink | None = None,
         backlog: Callable[[], Backlog] = lambda: Backlog.NONE,
+        must_rejoin: bool = False,
     ) -> None:
         if log.last_index == 0:
             log.append_new(0, Kind.NO_OP, b"")
         log.identity.draw(rng.randbytes)
-        self.state = state = State(node_id, bootstrap, log=log, timing=timing, clock=clock)
+        self.state = state = State(
+            node_id, bootstrap, log=log, timing=timing, clock=clock, must_rejoin=must_rejoin
+        )
         self._log = log
         self._machine = state_machine
         self._backlog = backlog
@@ -530,4 +533,5 @@ class RaftCore:
             snapshot_progress=snapshot_progress,
             standby=member.standby,
             forgotten=progress is not None and progress.forgotten,
+            failed_installations=0 if progress is None else progress.failed_installations,
         )

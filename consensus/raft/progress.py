@@ -46,6 +46,10 @@ class Progress:
     in_flight_size_bytes: int = 0
     stream: SnapshotStream | None = None
     installing: Installing | None = None
+    # The furthest (snapshot index, step, items) of any installation, and whether this one is behind it.
+    furthest_installed: tuple[int, int, int] = (0, 0, 0)
+    repeats_installation: bool = False
+    failed_installations: int = 0
     # The follower catches up from entries that compaction could delete, and its smallest lag meanwhile.
     recovering: bool = False
     lag_size_bytes_min: int = 0
@@ -126,6 +130,20 @@ class Progress:
         """Starts a snapshot: the log no longer has the entry that this follower needs next."""
         self.restart()
         self.stream, self.recovering, self.advanced_at = SnapshotStream(), False, now
+
+    def installs(self, report: Installing, now: float) -> None:
+        """Records a new report of an installation. Work that a failed attempt has done is no progress."""
+        self.installing, self.heard_at = report, now
+        reached = report.index, report.step, report.done
+        if reached > self.furthest_installed:
+            self.furthest_installed, self.repeats_installation = reached, False
+        if not self.repeats_installation:
+            self.advanced_at = now
+
+    def installation_failed(self) -> None:
+        """Records that the follower receives a snapshot again after it has begun to install one."""
+        self.installing, self.repeats_installation = None, True
+        self.failed_installations += 1
 
     def recovers(self, lag_size_bytes: int, now: float) -> None:
         """Marks the follower as far behind. Repeated calls update `advanced_at` only at a new lowest lag."""

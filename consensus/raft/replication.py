@@ -280,8 +280,8 @@ class Replication:
             if index < self._log.first_index:
                 return  # A late answer: the log no longer has the entries that follow.
             progress.stream = None
-        if progress.installing is not None and index >= progress.installing.index:
-            progress.installing = None
+        if progress.installing is None or index >= progress.installing.index:
+            progress.installing, progress.failed_installations = None, 0
         probed = progress.probing
         progress.accepted(index)
         if probed or progress.behind:
@@ -365,7 +365,8 @@ class Replication:
         if progress is None or message.term != self._state.term:
             return
         progress.heard_at = progress.silent_since = self._clock()
-        progress.installing = None
+        if progress.installing is not None:
+            progress.installation_failed()
         if progress.stream is not None and progress.stream.digest == message.digest:
             if message.offset > progress.stream.furthest:
                 progress.advanced_at = progress.heard_at
@@ -380,8 +381,7 @@ class Replication:
         progress = self.progress.get(sender_id)
         if progress is None or progress.match_index >= message.index or progress.installing == message:
             return
-        progress.installing = message
-        progress.heard_at = progress.advanced_at = self._clock()
+        progress.installs(message, self._clock())
         self._pin()
 
     def snapshot_progress(self, peer_id: str) -> SnapshotProgress | None:

@@ -23,7 +23,7 @@ class State:
     """One member's Raft state, shared by the modules for elections, replication, reads and membership.
 
     `bootstrap` is the membership of an empty log; it is empty for a server that waits to be added. `clock`
-    gives monotonic seconds.
+    gives monotonic seconds. `must_rejoin` means that the server has lost a log.
     """
 
     def __init__(
@@ -34,9 +34,11 @@ class State:
         log: DurableLog,
         timing: Timing,
         clock: Callable[[], float],
+        must_rejoin: bool = False,
     ) -> None:
         self.node_id = node_id
         self.bootstrap = bootstrap
+        self._must_rejoin = must_rejoin
         self.log = log
         self.timing = timing
         self.clock = clock
@@ -183,8 +185,11 @@ class State:
         It cannot if peers have reported a committed membership at a later index.
 
         A founding member with an empty disk hears of its cluster before it has the log. Without this check,
-        several such members could found a second cluster.
+        several such members could found a second cluster. A member that has lost a log knows of its cluster
+        even if no peer does, so it rules out an empty log, which ends at index 1.
         """
+        if self._must_rejoin and last_index <= 1:
+            return False
         return last_index >= self._contacts.index
 
     @property

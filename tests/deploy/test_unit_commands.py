@@ -22,3 +22,11 @@ def test_a_unit_passes_on_its_arguments(unit, variable, words, first_parameter):
     settings = " ".join(re.findall("^Environment=(.+)", text, re.MULTILINE)).split()
     variables = dict(setting.split("=") for setting in settings)
     assert parsed(command.replace(f"${variable}", words).split(), variables)[first_parameter] == "audit"
+
+
+def test_no_unit_restarts_in_a_tight_loop():
+    """Before version 254, systemd ignores RestartSteps."""
+    texts = [each.read_text() for each in (ROOT / "deploy" / "systemd").glob("*.service")]
+    restarting = [each for each in texts if re.search("^Restart=", each, re.MULTILINE)]
+    pauses_s = [int(re.search(r"^RestartSec=(\d+)$", each, re.MULTILINE)[1]) for each in restarting]
+    assert min(pauses_s) >= 5

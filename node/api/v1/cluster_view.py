@@ -72,7 +72,8 @@ def _missing(status: ReplicaStatus, membership: Membership) -> Iterator[str]:
         if member.returning:
             yield f"{member.id} gets its vote back once it has caught up"
         elif member.voter and not is_healthy(status, seen):
-            yield f"{member.id} {_describe_fault(status, seen) if seen.connected else 'is not connected'}"
+            fault = _describe_fault(status, seen) if seen.connected else "is not connected"
+            yield f"{member.id} {fault}{_describe_failures(seen)}"
 
 
 def is_healthy(status: ReplicaStatus, member: MemberStatus) -> bool:
@@ -119,8 +120,25 @@ def _member(
         caught_up=(own or seen.caught_up) if leads else None,
         last_heard_s=None if own or seen.last_heard_s is None else round(seen.last_heard_s, 3),
         snapshotting=seen.snapshotting if leads else None,
-        snapshot_progress=None if seen.snapshot_progress is None else describe(seen.snapshot_progress),
+        snapshot_progress=_describe_snapshot(seen),
     )
+
+
+def _describe_snapshot(member: MemberStatus) -> str | None:
+    """How far a member is with a snapshot. A member that is away may have died, or may open its new store."""
+    if member.snapshot_progress is None:
+        return None
+    doing = describe(member.snapshot_progress)
+    return (doing if member.connected else f"not connected, and was last {doing}") + _describe_failures(
+        member
+    )
+
+
+def _describe_failures(member: MemberStatus) -> str:
+    if not member.failed_installations:
+        return ""
+    times = "once" if member.failed_installations == 1 else f"{member.failed_installations:,} times"
+    return f"; it has failed {times} to install a snapshot: read its log, and check its memory and disk space"
 
 
 def _role(
@@ -206,11 +224,14 @@ def _of_members(status: ReplicaStatus) -> Iterator[tuple[str, str]]:
     for member in status.members:
         if member.id == status.node_id:
             continue
+        name, failures = f"{member.id} in {member.zone}", _describe_failures(member)
         if not member.connected:
-            yield "member-down", f"{member.id} in {member.zone} is not connected to {status.node_id}"
+            yield "member-down", f"{name} is not connected to {status.node_id}{failures}"
         elif not leads:
             continue
         elif not is_healthy(status, member):
-            yield "member-behind", f"{member.id} in {member.zone} {_describe_fault(status, member)}"
+            yield "member-behind", f"{name} {_describe_fault(status, member)}{failures}"
+        elif failures:  # A learner or standby is healthy while it answers.
+            yield "member-behind", f"{name} is {_describe_snapshot(member)}"
         elif not member.voter and not member.standby and member.caught_up:
             yield "learner-ready", f"{member.id} is a learner and has caught up: it can be promoted"

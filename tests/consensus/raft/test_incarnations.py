@@ -64,6 +64,16 @@ def test_the_first_election_needs_everybody_and_names_every_disk(tmp_path: Path)
     assert bench.state.leads
 
 
+@pytest.mark.parametrize("must_rejoin", [False, True])
+@pytest.mark.parametrize("last", [(1, 0), (5, 2)])
+def test_a_server_that_lost_its_log_gives_no_vote_for_an_empty_log(tmp_path, must_rejoin, last):
+    bench = Bench(tmp_path, bootstrap=True, must_rejoin=must_rejoin)
+    for request in (PreVote(3, *last), RequestVote(3, *last, False)):
+        bench.core.receive("n1", request)
+        (response,) = [each for _, each in bench.ready() if isinstance(each, PreVoteResponse | VoteResponse)]
+        assert response.granted == (not must_rejoin or last != (1, 0))
+
+
 def with_known_disks(path: Path) -> Bench:
     """n0 leads a cluster whose disks are all known."""
     bench = Bench(path, bootstrap=True)

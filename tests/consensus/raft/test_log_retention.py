@@ -89,6 +89,51 @@ def test_a_slow_installation_keeps_its_place_until_it_stalls(sending):
     assert sending.state.log.first_index > index
 
 
+def begin_again(leader):
+    """n2 has restarted, and has no byte of the snapshot."""
+    leader.core.receive("n2", SnapshotResponse(leader.state.term, leader.digest, False, 0))
+
+
+@pytest.mark.parametrize("attempt", ["the same", "slower", "shorter", "further"])
+def test_an_installation_that_begins_again_keeps_its_place_only_if_it_gets_further(sending, attempt):
+    index = sending.source.index
+    sending.write(FAR_TOO_MANY)
+    for number in range(1, 15):
+        items = {"shorter": 20 - number, "further": number}.get(attempt, 5)
+        pulses = 100 * number if attempt == "slower" else 1
+        for report in (Installing(index), Installing(index, 2, items, 50, pulses)):
+            sending.core.receive("n2", report)
+        pass_time(sending, 50)
+        begin_again(sending)
+        if 50 * number < limits.CATCH_UP_STALLED_S:
+            assert sending.state.log.first_index <= index
+    assert (sending.state.log.first_index <= index) == (attempt == "further")
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_long_new_step_without_items_is_progress_also_after_a_failure(sending, has_failed):
+    index = sending.source.index
+    sending.write(FAR_TOO_MANY)
+    if has_failed:
+        sending.core.receive("n2", Installing(index))
+        begin_again(sending)
+    for pulses in range(15):
+        sending.core.receive("n2", Installing(index, 2, pulses=pulses))
+        pass_time(sending, 50)
+    assert sending.state.log.first_index <= index
+
+
+def test_failed_installations_are_counted_until_one_succeeds(sending):
+    index, counts = sending.source.index, []
+    for _ in range(3):
+        begin_again(sending)
+        begin_again(sending)
+        sending.core.receive("n2", Installing(index))
+        counts.append(sending.core.status().members[2].failed_installations)
+    sending.acknowledge("n2", index)
+    assert [*counts, sending.core.status().members[2].failed_installations] == [0, 1, 2, 0]
+
+
 @pytest.mark.parametrize("advances", [True, False])
 def test_a_slow_transfer_keeps_its_place_while_it_advances(sending, advances):
     sending.write(FAR_TOO_MANY)

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from consensus.config import MemberStatus, ReplicaStatus, Role
+from consensus.config import MemberStatus, ReplicaStatus, Role, SnapshotProgress
 from consensus.membership import Member, Membership
 from node.api.v1 import cluster_view as v1_cluster_view
 from node.api.v1.cluster_view import cluster_view
@@ -127,3 +127,19 @@ def test_without_a_leader_nobody_is_taken_for_healthy_by_itself() -> None:
 def test_a_node_that_waits_to_be_added_knows_of_no_members() -> None:
     cluster = view(role=Role.FOLLOWER, leader_id=None)
     assert (cluster.members, cluster.zones, cluster.quorum) == ([], {}, 0)
+
+
+@pytest.mark.parametrize("voter", [True, False])
+@pytest.mark.parametrize("connected", [True, False])
+@pytest.mark.parametrize("failures", [0, 13])
+def test_a_member_that_fails_to_install_a_snapshot_is_reported(voter, connected, failures):
+    state = {"voter": voter, "connected": connected, "caught_up": False, "failed_installations": failures}
+    cluster = view(
+        seen("n0", "a"),
+        seen("n1", "b"),
+        seen("n2", "c", snapshot_progress=SnapshotProgress(1, 0, 0), **state),
+    )
+    progress, warnings = cluster.members[2].snapshot_progress, [each.detail for each in cluster.warnings]
+    assert progress.startswith("installing") == connected
+    assert ("13" in progress) == any("n2" in each and "13" in each for each in warnings) == bool(failures)
+    assert any("13" in each for each in cluster.missing) == (voter and bool(failures))
