@@ -174,5 +174,8 @@ CONNECT_TIMEOUT_S = 2.0
 RECONNECT_DELAY_S_MIN = 0.05
 RECONNECT_DELAY_S_MAX = 1.0
 
+OTHER_CLUSTER_REPORTED_S = 30.0
+"""How long a refused server of another cluster is reported. A running server dials far more often."""
+
 LINK_SILENCE_MS_MAX = 3_000
 """A link whose bytes stay unacknowledged for this long is closed and dialled again."""

@@ -126,6 +126,7 @@ class Replica:
             snapshot_source=snapshot_source,
             snapshot_sink=snapshot_sink,
             backlog=backlog,
+            must_rejoin=config.must_rejoin,
         )
         self._transport = TcpTransport(
             config, self, rng=rng, tls=tls, listen_socket=listen_socket, recovery_proof=recovery_proof
@@ -237,6 +238,10 @@ class Replica:
     @property
     def counters(self) -> Counters:
         return self._transport.counters
+
+    def other_clusters(self) -> list[str]:
+        """A description of each server that was lately refused because it has another cluster's data."""
+        return self._transport.other_clusters()
 
     def on_leadership(self, callback: Callable[[bool], None]) -> None:
         """Calls `callback(leads)` each time this member gains or loses the leadership."""

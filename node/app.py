@@ -45,7 +45,7 @@ from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
 from node.upkeep.recovery import open_store
 from node.upkeep.snapshots import Installation
-from node.upkeep.store_watch import warn_if_peers_are_missing, watch_store
+from node.upkeep.store_watch import warn_if_peers_are_missing, warn_if_waiting, watch_store
 from node.wiring import Services
 from stele.format.structures import work_out_structures
 from storage.store import Store
@@ -158,11 +158,7 @@ class Node:
         self._http.answer = self.services.answer
         for alarm in self.services.health.alarms():
             _log.warning("alarm", code=alarm.code, reason=alarm.text)
-        if not replica.membership.members:
-            _log.warning(
-                "this node has no data, and waits for its cluster; if it was a member, mount its disk",
-                data_dir=str(config.data_dir),
-            )
+        warn_if_waiting(config, replica.membership)
         _tell_systemd("READY=1\nSTATUS=serving")
         _log.info("serving", http=f"{config.http_host}:{config.http_port}", data_dir=str(config.data_dir))
 

@@ -43,6 +43,10 @@ REBUILD_ADVICE = (
     "If `steled fsck` finds damage only in the Raft log, `steled recover --rebuild-log` saves the journal"
 )
 
+BEGIN_ANEW_ADVICE = (
+    "To begin an empty cluster on purpose, start every node with another, empty data_dir and without join"
+)
+
 _log = structlog.get_logger("node")
 
 _DISK_ERRNOS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EROFS})
@@ -109,7 +113,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 f"if {data_dir / STORE} is an empty folder, remove it with rmdir. If the database was moved, "
                 "move it back. If it is lost and there are other voters, name them in peers and start the "
                 "node, which copies their data. A sole voter needs its standby, or "
-                f"`stele backup restore BACKUPS {data_dir}`. To begin an empty cluster, use another data_dir "
+                f"`stele backup restore BACKUPS {data_dir}`. {BEGIN_ANEW_ADVICE} "
                 '(docs/runbooks/damage.md, "The database is missing")',
             )
         if isinstance(cause, LeftBehind):

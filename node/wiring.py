@@ -433,8 +433,8 @@ def _replica_config(config: Config) -> ReplicaConfig:
         cluster=config.cluster,
         node_id=config.node_id,
         peers=tuple(peers),
-        # A node whose data was set aside must rejoin; it must not bootstrap a new cluster.
-        join=config.join or directory.was_set_aside(config.data_dir),
+        join=config.join,
+        must_rejoin=directory.must_rejoin(config.data_dir),
         listen_host=config.raft_host,
         listen_port=config.raft_port,
         listens=not config.is_local,

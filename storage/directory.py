@@ -3,6 +3,7 @@
     store/        the database
     synced        how far it was synced (sync_mark.py)
     closed        shows that a local ledger's node has ended cleanly (clean_end.py)
+    rejoin        shows that a database was lost or set aside here (`must_rejoin`); never deleted
     checkpoint/   a copy of it that followers fetch (hard links)
     backup/       a copy of it that a client fetches (hard links)
     received/     the part of another node's copy that was received
@@ -50,6 +51,7 @@ from storage.errors import (
 STORE = "store"
 SYNCED = "synced"
 CLOSED = "closed"
+REJOIN = "rejoin"
 CHECKPOINT = "checkpoint"
 BACKUP = "backup"
 RECEIVED = "received"
@@ -245,6 +247,8 @@ def prepare(path: Path, step: Step = nothing) -> Path:
     for folder in misplaced_databases(path):
         folder.rename(kept_path(path, datetime.now(UTC), folder.name))
         sync_directory(path)
+    if was_set_aside(path) or ((path / SYNCED).exists() and not holds_database(path)):
+        _note_loss(path)  # A new database overwrites the mark, and an operator may move the old one away.
     if (path / NEXT).exists():
         _exchange(path, step)
     if any((path / STORE).glob("*.sst")) and not (path / STORE / "CURRENT").exists():
@@ -266,6 +270,7 @@ def set_aside(path: Path, prefix: str) -> Path:
         raise NotAStore(f"{path} holds no store")
     # A second call within the same second fails, without harm.
     aside = path / f"{prefix}{datetime.now(UTC):{_TIME_FORMAT}}"
+    _note_loss(path)
     (path / STORE).rename(aside)
     sync_directory(path)
     _remove_mark(path)
@@ -306,13 +311,23 @@ def _remove_mark(path: Path) -> None:
     sync_directory(path)
 
 
+def _note_loss(path: Path) -> None:
+    (path / REJOIN).touch()
+    sync_directory(path)
+
+
+def must_rejoin(path: Path) -> bool:
+    """Whether a database was lost or set aside here, so that the node must not bootstrap a cluster."""
+    return (path / REJOIN).exists() or was_set_aside(path)
+
+
 def is_aside(folder: Path) -> bool:
     """Whether a folder has the name of a database that was set aside."""
     return folder.name.startswith((ASIDE, KEPT))
 
 
 def was_set_aside(path: Path) -> bool:
-    """Whether a database was set aside here. Such a node must rejoin, not bootstrap a cluster."""
+    """Whether a database was set aside here, and is still there."""
     return path.is_dir() and any(is_aside(each) for each in path.iterdir())
 
 

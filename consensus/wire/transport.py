@@ -12,6 +12,7 @@ import logging
 import random
 import socket
 import ssl
+import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -106,6 +107,8 @@ class TcpTransport:
         self._handshakes: dict[Inbound, asyncio.Task[None]] = {}
         self._inbound: dict[str, Inbound] = {}
         self._reported: set[tuple[str | None, str]] = set()
+        # By peer, the time and reason of its last refusal for another cluster's data, oldest first.
+        self._foreign: dict[str | None, tuple[float, str]] = {}
         self._stopped = False
 
     async def start(
@@ -474,8 +477,22 @@ class TcpTransport:
         known = occurrence in self._reported or len(self._reported) >= limits.REFUSALS_REPORTED_MAX
         if not known:
             self._reported.add(occurrence)
-        level = logging.ERROR if isinstance(error, ClusterDiffers) else logging.WARNING
+        level = logging.WARNING
+        if isinstance(error, ClusterDiffers):
+            level = logging.ERROR
+            self._note_foreign(peer_id, error)
         logger.log(logging.DEBUG if known else level, "%s: %s", what, error)
+
+    def _note_foreign(self, peer_id: str | None, error: ClusterDiffers) -> None:
+        self._foreign.pop(peer_id, None)
+        if len(self._foreign) >= limits.MEMBERS_MAX:
+            del self._foreign[next(iter(self._foreign))]
+        self._foreign[peer_id] = time.monotonic(), str(error)
+
+    def other_clusters(self) -> list[str]:
+        """The reason for each server that was lately refused because it has another cluster's data."""
+        since_s = time.monotonic() - limits.OTHER_CLUSTER_REPORTED_S
+        return sorted(reason for at_s, reason in self._foreign.values() if at_s > since_s)
 
     def inbound_lost(self, link: Inbound, sender_id: str | None) -> None:
         self._handshakes.pop(link, None)

@@ -10,6 +10,7 @@ import structlog
 from consensus.membership import Membership
 from node.background import on_thread
 from node.config import Config
+from node.fatal import BEGIN_ANEW_ADVICE
 from storage import directory
 from storage.errors import StoreMissing
 from storage.store import Store
@@ -48,7 +49,7 @@ def check_store_not_lost(config: Config) -> None:
         if is_lost:
             _log.warning("this node had a database, and starts without it", missing=str(database))
         return
-    if not is_lost and not directory.was_set_aside(data_dir):
+    if not is_lost and not directory.must_rejoin(data_dir):
         return
     nested = [each.parent for each in database.glob("*/CURRENT")]
     found = ", ".join(map(str, misplaced + nested + directory.unused_databases(data_dir)))
@@ -61,6 +62,24 @@ def check_store_not_lost(config: Config) -> None:
         "replace its new store by the old database or by a backup (docs/runbooks/damage.md)",
         old_databases=found,
     )
+
+
+def warn_if_waiting(config: Config, membership: Membership) -> None:
+    """Tell the operator of a node without data what it waits for."""
+    if membership.members:
+        return
+    if directory.must_rejoin(config.data_dir):
+        _log.warning(
+            "this node has lost its database, and waits to copy another member's. If no member has the data, "
+            'move the databases back, or recover from a backup (docs/runbooks/damage.md, "The database is '
+            f'missing"). {BEGIN_ANEW_ADVICE}',
+            data_dir=str(config.data_dir),
+        )
+    else:
+        _log.warning(
+            "this node has no data, and waits for its cluster; if it was a member, mount its disk",
+            data_dir=str(config.data_dir),
+        )
 
 
 def warn_if_peers_are_missing(config: Config, membership: Membership) -> None:

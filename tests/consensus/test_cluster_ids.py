@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from consensus import limits
 from consensus.errors import ClusterDiffers
 from consensus.raft.recovery import make_only_voter
 from tests.consensus.cluster import Cluster
@@ -17,7 +18,7 @@ from tests.waiting import eventually_async
 
 @pytest.mark.parametrize("secured", [False, True], ids=["plain", "tls"])
 async def test_a_node_with_a_cluster_of_its_own_is_not_merged_into_another(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture, secured: bool
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch, secured: bool
 ) -> None:
     async with Cluster(tmp_path, 1, secured=secured, joining=1) as cluster:
         cluster.cluster_id_of = lambda node_id: "".join(
@@ -38,8 +39,11 @@ async def test_a_node_with_a_cluster_of_its_own_is_not_merged_into_another(
         await first.propose(b"later")
         assert (payloads(cluster, "n0"), payloads(cluster, "n1")) == ({b"of n0", b"later"}, {b"of n1"})
         assert cluster.fatal == []
+        assert [each[:2] for each in (*first.other_clusters(), *second.other_clusters())] == ["n1", "n0"]
         await cluster.lose_disk("n1")  # Empty, it joins.
         await eventually_async(lambda: payloads(cluster, "n1") == {b"of n0", b"later"}, "n1 has caught up")
+        monkeypatch.setattr(limits, "OTHER_CLUSTER_REPORTED_S", 0.1)
+        await eventually_async(lambda: not first.other_clusters(), "n0 reports no other cluster")
     errors = [
         each.getMessage().partition(": ")[0] for each in caplog.records if each.levelno == logging.ERROR
     ]

@@ -169,6 +169,7 @@ class Health:
             "import-unfinished": _unfinished_imports(self.store),
             "expiry-paused": self.expiry_pause.alarms(),
             "member-forgot": _forgetful_members(self.replica),
+            "other-cluster": _other_clusters(self.replica),
             "clock-off": [self.clocks.alarm()],
         }
         return [Alarm(code, text) for code, texts in by_code.items() for text in texts if text]
@@ -184,6 +185,15 @@ def _forgetful_members(replica: Replica) -> list[str]:
         "data, which may be the only copy"
         for each in replica.status().members
         if each.forgotten
+    ]
+
+
+def _other_clusters(replica: Replica) -> list[str]:
+    """An alarm for each server that has this cluster's name, but another cluster's data."""
+    return [
+        "clients may reach two clusters of one name, as after a node has started without its disk "
+        f'(docs/runbooks/damage.md, "Two clusters have one name"). {each}'
+        for each in replica.other_clusters()
     ]
 
 

@@ -83,6 +83,27 @@ def test_a_member_keeps_a_database_that_has_a_temporary_name(node, data, name, s
     assert sorted(contents(kept).values()) == before
 
 
+@pytest.mark.parametrize("loss", ["moved", "emptied", "misplaced", "repaired", "repaired by 0.6.0"])
+def test_a_member_remembers_the_loss_of_its_database(node, data, tmp_path, loss):
+    member = replace(node.config, peers=tuple(map(Peer.parse, PEERS)), log_key_file=node.config.log_key_path)
+    assert has_ledger(member)
+    assert not directory.must_rejoin(data)
+    if loss == "repaired":
+        directory.set_aside(data, directory.KEPT).rename(tmp_path / "away")
+    else:
+        to = {"misplaced": data / "backup", "repaired by 0.6.0": data / "kept-1"}.get(loss, tmp_path / "away")
+        (data / "store").rename(to)
+    if loss == "emptied":
+        (data / "store").mkdir()
+    if loss in ("misplaced", "repaired by 0.6.0"):
+        (data / "synced").unlink()
+    for _ in range(2):
+        assert not has_ledger(member)
+        for each in data.glob("kept-*"):
+            each.rename(tmp_path / "away")
+        assert directory.must_rejoin(data)
+
+
 def test_a_store_inside_the_store_is_named(node, data):
     moved = (data / "store").rename(data / "backup")
     (data / "store").mkdir()
