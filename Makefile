@@ -21,6 +21,9 @@ CORES := $(shell nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 WORKERS ?= $(shell expr $(CORES) + 1)
 # What `make test-slow` passes on to pytest, for example SLOW=tests/cluster or SLOW=--stepwise.
 SLOW ?=
+# `make test-repeat` repeats the tests that differ from BASE. It passes on REPEAT, as in REPEAT="--rounds 3 -n 2".
+BASE ?= main
+REPEAT ?=
 # Seeds that `make simulate` plays, first..last.
 SEEDS ?= 0..9999
 # What `make chaos` passes on, for example CHAOS="--minutes 60 --seed 7" or CHAOS="--scenario zone-lost".
@@ -35,7 +38,8 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 CHECKS := check-lint check-types check-types-macos check-types-windows check-imports check-typescript-if-possible
-.PHONY: help setup run test-quick test test-system test-faults test-extended test-slow simulate chaos soak
+.PHONY: help setup run test-quick test test-system test-faults test-extended test-slow test-repeat
+.PHONY: simulate chaos soak
 .PHONY: check $(CHECKS) check-typescript docs format bench lock clean
 
 help:  ## show this list
@@ -94,6 +98,9 @@ test-extended: $(STAMP)  ## test the image, all proxies and drivers, old release
 
 test-slow: $(STAMP)  ## run the slow tests, in several hours: crashes, fuzzing, real data
 	$(PYTEST) --suite slow $(SLOW)
+
+test-repeat: $(STAMP)  ## run the tests that your change has touched ten times, beside busy processors
+	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(BIN)/python -m tests.repeat --base $(BASE) $(REPEAT)
 
 simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
 	$(BIN)/python -m chaos simulate --seeds $(SEEDS) --jobs $(CORES)
