@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import pairwise
 from typing import Any
 
 import msgspec
 
+from stele.audit.checkpoint_divergence import Divergence
 from stele.audit.checkpoint_place import CheckpointPlace, PlaceDamaged, Saved
 from stele.client import VerificationFailed
 from stele.common.errors import InputError
@@ -25,7 +27,7 @@ class _Block(msgspec.Struct):
 
 
 @dataclass
-class _History:
+class _History(Divergence):
     """How a journal compares with the checkpoints saved between two uses of --accept-fork.
 
     `held` counts the checkpoints that match, and `later` those that are newer than the compared export.
@@ -33,14 +35,11 @@ class _History:
 
     held: int = 0
     later: int = 0
-    last_held: Saved | None = None
-    first_failed: Saved | None = None
 
-    def __str__(self) -> str:
-        return (
-            f"Last checkpoint that holds: {self.last_held or 'none'}. "
-            f"First that does not: {self.first_failed or 'none'}"
-        )
+    @property
+    def covered(self) -> int:
+        """How many of the journal's blocks the matching checkpoints cover."""
+        return 0 if self.last_held is None else self.last_held.checkpoint.size
 
 
 class Comparison:
@@ -57,7 +56,7 @@ class Comparison:
         self._warn = warn
         self._tree = TreeBuilder()
         self._histories: defaultdict[int, _History] = defaultdict(_History)
-        self._begun_at: dict[int, str] = {}
+        self._firsts: dict[int, Saved] = {}
         self._damage: PlaceDamaged | None = None
         self._next: tuple[int, Saved] | None = None
         if ledger is not None:
@@ -85,7 +84,7 @@ class Comparison:
                 except PlaceDamaged as error:
                     self._damage = error  # The other checkpoints may still expose the journal.
                     continue
-                self._begun_at.setdefault(saved.forks, saved.saved_at)
+                self._firsts.setdefault(saved.forks, saved)
                 row = saved.checkpoint.size, msgspec.json.encode(saved)
                 database.execute("INSERT INTO saved VALUES (?, ?)", row)
             self._place.check_count(ledger, expected, remembered, self._warn)
@@ -116,12 +115,13 @@ class Comparison:
         Raises VerificationFailed if a checkpoint does not match, unless an accepted fork explains that.
         """
         self._judge_later(report)
+        self._inherit_failures()
         forks = self._forks_before(report)
         history = self._histories[forks]
-        for number, at in sorted(self._begun_at.items())[1:]:
+        for number, first in sorted(self._firsts.items())[1:]:
             before = self._histories[number - 1]
             detail = before if number <= forks else "This export is of the history before it"
-            warn(f"warning: a fork of {report.name!r} was accepted at {at}. {detail}")
+            warn(f"warning: a fork of {report.name!r} was accepted at {first.saved_at}. {detail}")
         if (failed := history.first_failed) is not None:
             if self._damage is not None:
                 warn(f"warning: {self._damage}")
@@ -133,19 +133,19 @@ class Comparison:
         if self._damage is not None:
             raise self._damage
         if history.last_held is None:
-            raise InputError(f"the export ends before the first checkpoint in {self._place}: use a later one")
+            raise self._uncovered(forks)
         if history.later:
             warn(
                 f"warning: the export is older than {plural(history.later, 'saved checkpoint')}. If it was "
                 "made just now, the journal was shortened: verify the ledger in its cluster"
             )
-        covered = history.last_held.checkpoint.size
+        covered = history.covered
         return {
             "checkpoints_held": history.held,
             "checkpoints_later": history.later,
             "last_saved_at": history.last_held.saved_at,
             "uncovered_blocks": f"{covered} to {report.blocks - 1}" if covered < report.blocks else "none",
-            "accepted_forks": max(self._begun_at),
+            "accepted_forks": max(self._firsts),
         }
 
     def _judge_later(self, report: ExportReport) -> None:
@@ -159,19 +159,45 @@ class Comparison:
             else:
                 history.first_failed = history.first_failed or saved
 
+    def _inherit_failures(self) -> None:
+        """Count a failed checkpoint also against each later branch that is proved to share its blocks."""
+        for number, first in sorted(self._firsts.items()):
+            history, parent = self._histories[number], self._histories[first.shared_forks]
+            if parent.first_failed is not None and parent.first_failed.checkpoint.size <= first.shared_size:
+                history.first_failed = parent.first_failed
+            if first.shared_size and history.first_failed is not None:
+                history.last_held = history.last_held or parent.last_held
+
     def _forks_before(self, report: ExportReport) -> int:
         """Return the number of the branch of history to which the verified journal belongs.
 
         Each --accept-fork starts a branch. A journal is on the last branch, unless it is an older export.
-        Branches share their first blocks, so the checkpoints of several branches may match an export. The
-        branch whose checkpoints cover the most blocks is chosen.
+        Branches share their first blocks, so an export may agree with several. The branch whose checkpoints
+        cover the most blocks is chosen. If the journal agrees with none, the last branch is returned.
         """
-        chosen, covered = max(self._begun_at, default=0), 0
-        for number, begun_at in sorted(self._begun_at.items(), reverse=True):
-            history = self._histories[number]
-            size = history.last_held.checkpoint.size if history.last_held else 0
-            if size > covered and history.first_failed is None:
-                chosen, covered = number, size
-            if not self._is_export or report.last_at > begun_at:
-                break
-        return chosen
+        numbers = sorted(self._firsts)
+        possible = numbers[-1:]
+        if self._is_export:
+            for number, following in pairwise(numbers):
+                history = self._histories[number]
+                # The saving machine's clock decides only for an export that runs past the checkpoints.
+                is_within = history.later or history.covered == report.size
+                if is_within or report.last_at <= self._firsts[following].saved_at:
+                    possible.append(number)
+        agreeing = [number for number in possible if self._histories[number].first_failed is None]
+        return max(
+            agreeing, key=lambda number: (self._histories[number].covered, number), default=numbers[-1]
+        )
+
+    def _uncovered(self, forks: int) -> InputError:
+        """The error for an export that ends before the first checkpoint of its only possible branches."""
+        failed = next(filter(None, (each.first_failed for each in self._histories.values())), None)
+        if failed is None:
+            return InputError(
+                f"the export ends before the first checkpoint in {self._place}: use a later one"
+            )
+        return InputError(
+            f"the export contradicts a saved checkpoint ({failed}). It is either forged, or from the other "
+            f"side of an accepted fork, whose first checkpoint ({self._firsts[forks]}) is too late to tell. "
+            "Do not rely on this export: use a later one"
+        )

@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import re
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import sha256
 from itertools import groupby
 from typing import Literal
@@ -60,6 +60,8 @@ class Saved(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     has_series: bool = False
     forks: int = 0
     acceptances: int = 0
+    shared_forks: int = 0
+    shared_size: int = 0
     former_clusters: tuple[str, ...] = ()
     deletion: Literal["accepted", "period"] | None = None
 
@@ -83,10 +85,22 @@ class CheckpointPlace(Place):
         """The most recently saved checkpoints, by ascending journal size. Concurrent runs save several."""
         for objects in self._folders(_folder_of(ledger), reverse=True):
             for _, paths in groupby(objects, _number_of):
-                found = [self.read(path) for path in paths]
-                found.sort(key=lambda each: (each.forks, each.checkpoint.size, each.acceptances))
-                return [each for each in found if each.forks == found[-1].forks]
+                return self._read_simultaneous(paths)
         return []
+
+    def numbered(self, ledger: str, number: int) -> list[Saved]:
+        """The checkpoints with this number, by ascending journal size. Raises PlaceDamaged if none exists."""
+        folder = _stem_of(ledger, number).rpartition("/")[0]
+        paths = [path for path in next(self._folders(folder, reverse=False)) if _number_of(path) == number]
+        if not paths:
+            raise PlaceDamaged(self, f"object {number} of {ledger!r} is missing")
+        return self._read_simultaneous(paths)
+
+    def _read_simultaneous(self, paths: Iterable[str]) -> list[Saved]:
+        """Read objects that share a number. If one run accepted a fork, only its branch counts."""
+        found = [self.read(path) for path in paths]
+        found.sort(key=lambda each: (each.forks, each.checkpoint.size, each.acceptances))
+        return [each for each in found if each.forks == found[-1].forks]
 
     def check_count(self, ledger: str, count: int, remembered: int, warn: Warn) -> None:
         """Warn if the `count` of saved checkpoints has dropped since this machine last saw it.
@@ -135,7 +149,7 @@ class CheckpointPlace(Place):
             parse_checkpoint(saved.note, VerifierKey.parse(saved.verifier_key))
         except (ValueError, RecursionError, VerificationError) as error:
             raise PlaceDamaged(self, f"{path} is not a saved checkpoint ({error})") from error
-        if not (path.startswith(_stem_of(saved)) and path.endswith(_ending_of(content))):
+        if not (path.startswith(_stem_of(saved.ledger, saved.number)) and path.endswith(_ending_of(content))):
             raise PlaceDamaged(self, f"the content of {path} does not match its name")
         return saved
 
@@ -144,7 +158,7 @@ class CheckpointPlace(Place):
         if saved.number >= 100**_LEVELS:
             raise InputError(f"{self} has no number left for ledger {saved.ledger!r}: save to a new place")
         content = msgspec.json.format(msgspec.json.encode(saved)) + b"\n"
-        path = f"{_stem_of(saved)}-{secrets.token_hex(4)}-{_ending_of(content)}"
+        path = f"{_stem_of(saved.ledger, saved.number)}-{secrets.token_hex(4)}-{_ending_of(content)}"
         self._write(path, content)
         self._remember_count(saved.ledger, saved.number + 1)
 
@@ -185,8 +199,8 @@ def _folder_of(ledger: str) -> str:
     return re.sub("[A-Z]", lambda found: f"!{found[0].lower()}", ledger)
 
 
-def _stem_of(saved: Saved) -> str:
-    return "/".join([_folder_of(saved.ledger), *_FOLDER.findall(f"{saved.number:0{2 * _LEVELS}}")])
+def _stem_of(ledger: str, number: int) -> str:
+    return "/".join([_folder_of(ledger), *_FOLDER.findall(f"{number:0{2 * _LEVELS}}")])
 
 
 def _ending_of(content: bytes) -> str:

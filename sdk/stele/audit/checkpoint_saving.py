@@ -9,6 +9,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from stele.audit.checkpoint_divergence import find_divergence
 from stele.audit.checkpoint_place import CheckpointPlace, Saved
 from stele.client import (
     BlockingClient,
@@ -18,12 +19,14 @@ from stele.client import (
     LedgerInfo,
     NotFound,
     NotTrusted,
+    SteleError,
     TrustPolicy,
     Unavailable,
     VerificationFailed,
 )
 from stele.client.times import is_future, time_text
 from stele.client.trust.policy import cluster_of
+from stele.common.errors import InputError
 from stele.common.observer import Warn
 from stele.journal.verifying import present_checkpoint
 from stele.period.names import list_name, scheduled_end
@@ -133,14 +136,19 @@ class Saver:
         for old in known:
             if (difference := _difference(ledger, info, old, new)) is not None:
                 is_successor = last.deletion == "accepted" and new.ledger_id != last.ledger_id
+                held, facts = self._locate(last, lambda each: _difference(ledger, info, each, new) is None)
                 if not (is_accepted or is_successor):
                     is_foreign = new.ledger_id != last.ledger_id and self._is_other_cluster(last)
-                    detail = f"{difference} ({old}). {_SHARED_PLACE if is_foreign else _advice(known)}"
+                    advice = _SHARED_PLACE if is_foreign else _advice(known)
+                    detail = f"{difference} ({old}). {facts}. {advice}"
                     raise VerificationFailed(detail, remembered=old.note, seen=new.note)
                 if not has_trusted_key:
                     self._warn(f"{_FIRST_USE}: {new.verifier_key}")
-                added = self._add(replace(new, forks=last.forks + 1), info)
-                return Outcome("re-created" if is_successor else "fork accepted", added)
+                added = self._add(_first_of_branch(new, held), info)
+                if is_successor:
+                    return Outcome("re-created", added)
+                self._warn(f"warning: accepted a fork of {new.ledger!r}. {facts}")
+                return Outcome("fork accepted", added)
         if not (has_trusted_key or is_accepted):
             raise NotTrusted(
                 f"the journal extends the saved checkpoint, but nothing proves its key {new.verifier_key}. "
@@ -151,6 +159,19 @@ class Saver:
         if is_same and not is_accepted and last.deletion is None:
             return Outcome("unchanged", last)
         return Outcome("saved", self._add(replace(new, former_clusters=tuple(sorted(clusters))), info))
+
+    def _locate(self, last: Saved, holds: Callable[[Saved], bool]) -> tuple[Saved | None, str]:
+        """Return the last saved checkpoint that `holds`, if one is found, and a description for the user.
+
+        A failed search is only described, because its error would hide that the journal has diverged.
+        """
+        try:
+            found = find_divergence(self._place, last, holds)
+        except (SteleError, InputError) as error:
+            return None, f"The last checkpoint that holds could not be determined: {error}"
+        if found.first_failed is not None and found.first_failed.forks < last.forks:
+            return found.last_held, f"{found}, before an earlier accepted fork that may have lost it"
+        return found.last_held, str(found)
 
     def _add(self, new: Saved, info: LedgerInfo) -> Saved:
         if info.departure is not None and new.checkpoint.size > info.departure.size:
@@ -188,10 +209,13 @@ class Saver:
         end = replace(last, number=last.number + 1, saved_at=_now(), acceptances=_acceptances(known))
         if _acceptance(last.ledger, known) in self._accepted:
             self._place.add(replace(end, deletion="accepted", acceptances=end.acceptances + 1))
+            _, facts = self._locate(last, lambda _: False)
+            self._warn(f"warning: accepted that {last.ledger!r} has vanished. {facts}")
         elif last.deletion is None:
             if (deleted_at := self._period_deleted_at(last)) is None:
                 advice = _SHARED_PLACE if self._is_other_cluster(last) else f"{_AFTER_MOVE}. {_advice(known)}"
-                detail = f"the ledger has vanished ({last}). {advice}"
+                _, facts = self._locate(last, lambda _: False)
+                detail = f"the ledger has vanished ({last}). {facts}. {advice}"
                 raise VerificationFailed(detail, remembered=last.note)
             if is_future(deleted_at):
                 self._warn(
@@ -264,6 +288,12 @@ def _difference(ledger: BlockingLedger, info: LedgerInfo, old: Saved, new: Saved
     return None
 
 
+def _first_of_branch(new: Saved, held: Saved | None) -> Saved:
+    """Make `new` begin a branch, which is proved to share the blocks of `held` with an earlier branch."""
+    new = replace(new, forks=new.forks + 1)
+    return new if held is None else replace(new, shared_forks=held.forks, shared_size=held.checkpoint.size)
+
+
 def _acceptances(known: list[Saved]) -> int:
     return max((each.acceptances for each in known), default=0)
 
@@ -279,7 +309,8 @@ def _acceptance(ledger: str, known: list[Saved]) -> str:
 
 def _advice(known: list[Saved]) -> str:
     return (
-        "This may be an attack. If the operators confirm a recovery, a replacement or a deletion, accept it "
+        "This may be an attack. Accept a recovery only if no checkpoint from before the restored backup "
+        "fails, and a replacement or a deletion only if the operators confirm it. To accept, run again "
         f"with --accept-fork {shlex.quote(_acceptance(known[-1].ledger, known))}"
     )
 
