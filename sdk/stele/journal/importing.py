@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Iterator
 from typing import Any
 
@@ -109,7 +110,7 @@ def import_export(
             size, is_resumed = 0, False
         else:
             size, is_resumed = info.size, info.importing
-            _check_not_original(info, head)
+            _check_not_original(ledger, info, head, lines)
         if head.from_seq > size:
             raise InputError(f"{file} begins with block {head.from_seq}, and the cluster has {size}")
         lines = _resumable(ledger, lines if end is None else end.lines(lines), size if is_resumed else 0)
@@ -192,21 +193,41 @@ def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Ite
     yield from lines
 
 
-def _check_not_original(info: LedgerInfo, head: ExportHead) -> None:
+def _check_not_original(
+    ledger: BlockingLedger, info: LedgerInfo, head: ExportHead, lines: Iterator[bytes]
+) -> None:
     """Raise Conflict if the import's target is the very ledger that the export was made from.
 
-    Otherwise the import would seem to succeed, and the owner might delete the only copy.
+    Otherwise the import would seem to succeed, and the owner might delete the only copy. An original that
+    was restored from a backup may lack blocks of the export, so this reads the `lines` before it raises.
     """
     origin = (head.checkpoint or "").partition("\n")[0]
-    if (
-        info.id == head.ledger
-        and not (info.importing or info.copy_id)
-        and origin == name_of(info.verifier_key)
-    ):
-        raise Conflict(
-            f"ledger {head.name!r} of this cluster is the original of the export, so there is nothing to "
-            "import: give the other cluster's addresses with --endpoints"
+    if info.id != head.ledger or info.importing or info.copy_id or origin != name_of(info.verifier_key):
+        return
+    original = f"ledger {head.name!r} of this cluster is the original of the export"
+    if head.to_seq > info.size:
+        difference = (
+            f"has only {plural(info.size, 'block')}, and the export ends with block {head.to_seq - 1}"
         )
+    elif not _has_last_block(ledger, lines):
+        difference = f"its block {head.to_seq - 1} differs from the export's"
+    else:
+        raise Conflict(
+            f"{original}, so there is nothing to import: give the other cluster's addresses with --endpoints"
+        )
+    raise Conflict(
+        f"{original}, but {difference}. It was probably restored from a backup. Keep the export, which may "
+        "be the only copy of the lost blocks. An import cannot add them to the original: import into another "
+        "cluster with --endpoints, or into a new folder after `stele ledger create OTHER --local FOLDER`"
+    )
+
+
+def _has_last_block(ledger: BlockingLedger, lines: Iterator[bytes]) -> bool:
+    """Whether the ledger has the last block of `lines`, and so, by the hash chain, all earlier blocks."""
+    for line in deque(lines, maxlen=1):
+        header = msgspec.json.decode(line)["header"]
+        return bool(ledger.block(header["seq"], verify=False)["header"] == header)
+    return True
 
 
 def _prove_result(ledger: BlockingLedger, last: dict[str, Any]) -> None:
