@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import aiohttp
 import pytest
 
 from stele.client import BlockingClient, QueryNotice
@@ -9,9 +10,11 @@ from stele.wire.acts import ONLY_READABLE
 from stele.wire.notices import is_notice
 from tests.house.tree import ROOT
 from tests.node.served import ServedNode
-from tests.releases import V0_4, python, tree_of
+from tests.releases import V0_2, V0_4, python, tree_of
 
 pytestmark = pytest.mark.system
+
+KEY = "id STRING PRIMARY KEY"
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +46,35 @@ def test_notices_reach_the_program(node, version, member):
 
 def test_restricted_grants_are_no_mistake():
     assert is_notice(ONLY_READABLE)
+
+
+async def test_a_plain_aiohttp_program_is_warned_of_each_shortened_declaration(node):
+    tables, keyed = f"{node.url}/v1/ledgers/{node.ledger('plain')}/tables", {"fields": [KEY]}
+    async with aiohttp.ClientSession() as session:
+
+        async def ask(method, path, body=None, **headers):
+            async with session.request(method, tables + path, json=body, headers=headers) as response:
+                assert response.ok
+                return '"primary_key"' in await response.text(), "Warning" in response.headers
+
+        assert await ask("PUT", "/simple", {"fields": ["n INT"]}) == await ask("GET", "") == (False, False)
+        for request in (("PUT", "/d", keyed), ("PATCH", "/d", keyed), ("GET", "/d"), ("GET", "")):
+            assert await ask(*request) == (False, True), request
+            assert await ask(*request, **{"User-Agent": "mine"}) == (True, False), request
+        assert await ask("DELETE", "/d") == (False, True)
+        hold = {"release_keys": [], "release_quorum": 0, "reason": "SECRET"}
+        async with session.post(f"{tables}/cars/holds", json=hold) as response:
+            assert "salt" in await response.json()
+
+
+def test_the_client_of_0_2_reads_a_table_with_a_key(node):
+    name = node.ledger("keyed")
+    assert node.ask("PUT", f"/v1/ledgers/{name}/tables/d", {"fields": [KEY]}).status == 201
+    program = f"""from stele.client import BlockingClient
+with BlockingClient({node.url!r}) as client:
+    ledger = client.ledger({name!r})
+    print(ledger.table("d").declaration.fields[0].name, len(ledger.tables()))"""
+    assert python(tree_of(V0_2), "-c", program).split() == ["id", "2"]
 
 
 def test_a_hold_is_concealed_or_its_response_warns(node):
