@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import AsyncIterator, Callable, Iterator
 from hashlib import sha256
 from pathlib import Path
@@ -188,6 +189,47 @@ async def test_each_page_fits_a_phone_and_proves_what_it_shows(watched: Watched,
         assert await watched.page.title() != "taken"
         width = await watched.page.evaluate("() => document.documentElement.scrollWidth")
         assert width <= 375, path
+
+
+async def test_the_page_of_the_api_shows_every_route(watched: Watched, node: ServedNode) -> None:
+    await watched.open("/console")
+    await watched.page.click("a >> text='API'")
+    await watched.page.wait_for_selector("#version:not(:empty)", state="attached")
+    described = node.ask("GET", "/openapi.json").json
+    assert await watched.page.text_content("#summary") == described["info"]["summary"]
+    shown = await watched.page.locator("summary").evaluate_all(
+        "(found) => found.map((each) => [each.children[0].textContent, each.children[1].textContent])"
+    )
+    routes = [[method.upper(), path] for path, methods in described["paths"].items() for method in methods]
+    assert sorted(shown) == sorted(routes)
+    assert watched.complaints == []
+
+
+def kind_of(path: str) -> str:
+    """A link without the names and values that differ between pages of one kind."""
+    return re.sub("(ledgers|tables|documents|blocks|series)/[^/?]+|[?#].*", r"\1", path)
+
+
+async def test_each_kind_of_linked_page_opens_without_errors(watched: Watched, node: ServedNode) -> None:
+    pending = ["/console", TABLE, RECORD, EVENTS]
+    seen = set(map(kind_of, pending))
+    while pending:
+        path = pending.pop()
+        response = node.ask("GET", path)
+        assert response.status < 400, path
+        if "attachment" in response.headers.get("Content-Disposition", ""):
+            continue
+        await watched.open(path)
+        await watched.badges()
+        assert watched.complaints == [], path
+        links = await watched.page.locator("a[href^='/']").evaluate_all(
+            "(found) => found.map((each) => each.getAttribute('href'))"
+        )
+        for link in links:
+            if kind_of(link) not in seen:
+                seen.add(kind_of(link))
+                pending.append(link)
+    assert {"/docs", "/console/cluster", "/console/assets/check-receipt.html"} <= seen
 
 
 async def test_the_badge_of_an_event_covers_its_time_and_fields(watched: Watched) -> None:
