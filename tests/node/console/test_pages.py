@@ -236,3 +236,8 @@ def test_parameters_that_are_nested_too_deeply_are_refused(node: ServedNode) -> 
     form = urlencode({"statement": "SELECT VALUE ? FROM cars", "parameters": "[" * 30_000}).encode()
     headers = {"Origin": node.url, "Content-Type": "application/x-www-form-urlencoded"}
     assert b"not valid JSON" in node.ask("POST", "/console/ledgers/shop/query", form, headers).body
+
+
+def test_an_unknown_approval_is_not_called_refused(node: ServedNode) -> None:
+    page = node.ask("GET", f"/console/ledgers/shop/approvals/{'0' * 32}")
+    assert (page.status, b"unknown" in page.body, b"refused" in page.body) == (200, True, False)
