@@ -21,6 +21,7 @@ import msgspec
 
 from stele.audit.state_file import StateFile
 from stele.common.files import replacing, write_private
+from stele.common.local_paths import local_path
 from stele.common.system import IS_UNIX, lock_file
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
@@ -56,7 +57,7 @@ class JournalCopy:
 
         Raises CopyDamaged if the directory holds another journal, or if another audit is using it.
         """
-        self.directory = directory
+        self.directory = directory = Path(local_path(directory, CopyDamaged))
         self._opened_ns = time.time_ns()
         self.opened_week = current_week()
         self._journal = directory / "journal.ndjson"

@@ -14,6 +14,7 @@ from stele.backup.directory import new_file, open_folder
 from stele.backup.mark import RESTORE_MARK
 from stele.backup.repository import Backup, BackupArchived, BackupFile, BackupInvalid, Repository
 from stele.common.files import owned_by_other
+from stele.common.local_paths import local_path
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded
 from stele.encryption.streams import decrypted
 
@@ -77,6 +78,7 @@ def restore(
     The directory gets its name only after everything was verified and synced. Raises NotEmpty, NotWritten,
     BackupInvalid, RepositoryFailed, and IdentityNeeded unless `identities` open an encrypted backup.
     """
+    directory = Path(local_path(directory, NotWritten))
     keys = Identities.read(identities or ())
     if backup.recipients and not keys:
         raise IdentityNeeded(f"the backup {backup.id} is encrypted: {_identity_advice(backup)}")

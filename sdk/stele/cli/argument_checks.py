@@ -1,21 +1,27 @@
 """Refuse values that cyclopts would change.
 
-It reads 1.5 as 2, null as no number, and an empty path as the current directory.
+It reads 1.5 as 2, null as no number, an empty path as the current directory, and a URL as a folder.
 """
 
 from __future__ import annotations
 
 import re
+from functools import partial
 from pathlib import Path
 from typing import Literal, get_args, get_origin
 
-from cyclopts import App, ArgumentCollection, CoercionError
+from cyclopts import App, Argument, ArgumentCollection, CoercionError
+
+from stele.common.local_paths import local_path
 
 _FORMS = {
     int: re.compile(r"[+-]?[0-9]+"),
     float: re.compile(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)(?:[eE][+-]?[0-9]+)?"),
     Path: re.compile(r".+", re.DOTALL),
 }
+
+_PATHS_AS_TEXT = {"csv", "file", "identity", "list_file", "output", "path", "paths", "what"}
+"""Parameters that take a local path although their type is str, as when "-" means a standard stream."""
 
 
 def check_values(_command: App, _commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
@@ -32,6 +38,19 @@ def check_values(_command: App, _commands: tuple[str, ...], arguments: ArgumentC
                 if token.value not in words and not form.fullmatch(token.value):
                     why = "it is empty; name a file, or leave it out" if kind is Path else None
                     raise CoercionError(why, argument=argument, token=token, target_type=kind)
+        if Path in kinds or (str in kinds and argument.field_info.name in _PATHS_AS_TEXT):
+            _refuse_urls(argument)
+
+
+def _refuse_urls(argument: Argument) -> None:
+    """Raise CoercionError if a value of a path argument is a URL."""
+    for index, token in enumerate(argument.tokens):
+        refusal = partial(_invalid, token.keyword or argument.name)
+        argument.tokens[index] = token.evolve(value=local_path(token.value, refusal))
+
+
+def _invalid(name: str, reason: str) -> CoercionError:
+    return CoercionError(f"{name}: {reason}")
 
 
 def _keep_one_place(arguments: ArgumentCollection) -> None:

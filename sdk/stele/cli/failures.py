@@ -9,6 +9,7 @@ from stele.cli.offline.failures import message_of, offline_exit_of
 from stele.client import (
     Conflict,
     Forbidden,
+    Invalid,
     NotFound,
     NotTrusted,
     OutcomeUnknown,
@@ -79,10 +80,10 @@ def _kept_evidence(error: Exception) -> str:
     if not shown:
         return ""
     text = "\n".join(shown).encode("utf-8", "surrogateescape")
-    path = state_path().with_name(f"evidence-{hashlib.sha256(text).hexdigest()[:16]}.note")
     try:
+        path = state_path().with_name(f"evidence-{hashlib.sha256(text).hexdigest()[:16]}.note")
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         write_private(path, text)
-    except OSError as failure:
+    except (OSError, Invalid) as failure:
         return f"\nthe signed checkpoints could not be kept as evidence: {failure}"
     return f"\nthe signed checkpoints are evidence, kept in {path}"

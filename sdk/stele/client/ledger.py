@@ -21,6 +21,7 @@ from stele.client.erasure.lost_holds import LostHolds
 from stele.client.erasure.search import ErasureSearch
 from stele.client.erasure.subjects import Subjects
 from stele.client.erasure.versions import Erasures
+from stele.client.errors import Invalid
 from stele.client.files.attachments import Attachments
 from stele.client.journal.blocks import Journal
 from stele.client.journal.change_stream import Changes
@@ -37,6 +38,7 @@ from stele.client.transport.http import Transport
 from stele.client.trust.making import Policies
 from stele.client.trust.memory import CheckpointMemory
 from stele.client.trust.policy import TrustPolicy
+from stele.common.local_paths import local_path
 from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
 from stele.wire.transactions import Committed
@@ -289,7 +291,8 @@ class Ledger:
 
         plain = self.with_context(None)
         plain._session.signer = None
-        return await apply_folder(plain, Path(folder), preview=preview, continue_fill=continue_fill)
+        path = Path(local_path(folder, Invalid))
+        return await apply_folder(plain, path, preview=preview, continue_fill=continue_fill)
 
     async def _run_definition(self, statement: str) -> QueryRows:
         """Run CREATE, ALTER or DROP without issuing its warnings, which a filter could turn into errors."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -11,6 +10,7 @@ from obstore.exceptions import BaseError
 from obstore.store import LocalStore, MemoryStore
 
 from stele.common.errors import InputError, UsageError
+from stele.common.local_paths import path_unless_url
 from stele.common.object_store import explain, open_store
 
 
@@ -19,8 +19,10 @@ class Place:
 
     def __init__(self, place: Path | str) -> None:
         self._place = str(place)
-        self.path: Path | None = Path(place)
-        if "://" in self._place:
+        self.path: Path | None
+        if (path := path_unless_url(place)) is not None:
+            self.path = Path(path)
+        else:
             try:
                 self._store = open_store(self._place)
             except (BaseError, OSError, ValueError) as error:
@@ -28,8 +30,6 @@ class Place:
             if isinstance(self._store, MemoryStore):
                 raise UsageError(f"{place} does not keep files: give a folder or a bucket")
             self.path = Path(self._store.prefix or "/") if isinstance(self._store, LocalStore) else None
-        elif re.match(r"(?i)(s3a?|gs|az|azure|adl|abfss?|https?|file):", self._place):
-            raise UsageError(f"{place} is not a valid URL: write :// after the scheme, or ./ before a folder")
 
     @contextmanager
     def explaining(self, verb: str) -> Iterator[None]:

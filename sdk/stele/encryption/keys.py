@@ -10,6 +10,7 @@ from importlib import import_module
 from typing import Any
 
 from stele.common.extras import install_advice
+from stele.common.local_paths import local_path
 from stele.encryption.errors import EncryptionUnavailable, KeyInvalid
 
 RECIPIENTS_MAX = 100
@@ -81,7 +82,7 @@ class Identities:
         if isinstance(paths, Identities):
             return paths
         given = [paths] if isinstance(paths, str | os.PathLike) else paths
-        return cls(tuple(key for path in given for key in _identities_in(os.fspath(path))))
+        return cls(tuple(key for path in given for key in _identities_in(local_path(path, KeyInvalid))))
 
     def __bool__(self) -> bool:
         return bool(self.keys)

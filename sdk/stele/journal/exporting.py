@@ -25,6 +25,7 @@ from stele.client.journal.export import ExportHead
 from stele.common.drafts import draft_folder
 from stele.common.errors import InputError
 from stele.common.files import destination, is_special, put_in_place
+from stele.common.local_paths import local_path
 from stele.common.observer import LOGGING, Observer
 from stele.encryption import Identities, Recipients
 from stele.encryption.keys import temporary_keys
@@ -59,7 +60,7 @@ def export_journal(
     `recipients` are public keys to encrypt for. Returns the number of revisions that lack their contents.
     Raises Unavailable if concurrent erasures made the file unfit for import, InputError, VerificationFailed.
     """
-    file, keys = os.fspath(file), Recipients.parse(recipients)
+    file, keys = local_path(file, InputError), Recipients.parse(recipients)
     if file.endswith(".age") and not keys:
         observer.warn(f"warning: despite its name, {file} is not encrypted: give --recipient")
     with _staged(file) as draft:

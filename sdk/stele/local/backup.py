@@ -10,6 +10,7 @@ from pathlib import Path
 
 from stele.common.child_process import module_command, module_environment
 from stele.common.files import sync_directory, write_private
+from stele.common.local_paths import path_unless_url
 from stele.local.folder import KEYS
 from stele.wire.errors import Invalid, SteleError
 
@@ -22,20 +23,21 @@ _logger = logging.getLogger("stele.backup")
 
 def back_up(folder: Path, place: str, *, with_keys: bool) -> str:
     """Store a backup in `place`, and return its id. Raises Invalid and SteleError."""
-    if with_keys and ("://" in place or _RECIPIENTS in os.environ):
+    path = path_unless_url(place, Invalid)
+    if with_keys and (path is None or _RECIPIENTS in os.environ):
         raise Invalid(
             "signing keys are not stored at a URL or beside encrypted backups: pass keys=False, and keep a "
             f"copy of {folder / KEYS} in a safe place"
         )
-    if "://" not in place and Path(place).resolve().is_relative_to(folder):
+    if path is not None and Path(path).resolve().is_relative_to(folder):
         raise Invalid(f"{place} is inside the ledger's folder: give a directory outside {folder}")
     try:
         keys = _missing_keys(folder / KEYS, place / KEYS) if with_keys else {}
         backup_id = _create(folder, place)
         if keys:
             (place / KEYS).mkdir(mode=0o700, exist_ok=True)
-            for path, content in keys.items():
-                write_private(path, content)
+            for file, content in keys.items():
+                write_private(file, content)
             sync_directory(Path(place))
     except OSError as error:
         raise SteleError(f"cannot back up {folder}: {error}") from error

@@ -11,8 +11,9 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from stele.client import Ledger, LedgerReplaced, PositionLost
+from stele.client import Invalid, Ledger, LedgerReplaced, PositionLost
 from stele.common.files import write_whole
+from stele.common.local_paths import local_path
 from stele.common.system import lock_file
 from stele.sink.changes import RawChange, seq_of
 from stele.sink.destination import Progress
@@ -31,8 +32,8 @@ class PositionFile:
     """A locked file that records how far a sink has delivered. Without it, the sink starts at `from_seq`."""
 
     def __init__(self, path: Path, from_seq: int | None = None) -> None:
-        self._path = path
-        self._lock_path = Path(f"{path}.lock")
+        self._path = Path(local_path(path, Invalid))
+        self._lock_path = Path(f"{self._path}.lock")
         self._from_seq = from_seq
         self._progress = _Saved((), str(from_seq - 1) if from_seq else None)
         self._destination: str | None = None

@@ -14,16 +14,22 @@ from stele.cli.offline.failures import message_of, offline_exit_of
 from stele.cli.offline.inputs import read_policy
 from stele.cli.output import Format
 from stele.cli.process import exit_code_of, run_process
+from stele.common.local_paths import local_path
 from stele.verify.errors import VerificationError
 
+
+def _path(text: str) -> Path:
+    return Path(local_path(text))
+
+
 _OPTIONS = (
-    ("--policy", "FILE", Path, "the trust policy (required)"),
+    ("--policy", "FILE", _path, "the trust policy (required)"),
     ("--ledger", "NAME", str, "the ledger that the receipt must be of"),
-    ("--attachment", "FILE", Path, "the file that the receipt must prove"),
-    ("--timestamp-ca-file", "FILE", Path, "PEM file of the authorities whose timestamps are accepted"),
+    ("--attachment", "FILE", _path, "the file that the receipt must prove"),
+    ("--timestamp-ca-file", "FILE", _path, "PEM file of the authorities whose timestamps are accepted"),
     ("--before", "TIME", str, "the timestamp must be earlier (RFC 3339), and cover the signatures"),
     ("--signers-required", "COUNT", int, "how many signers must have signed; by default all"),
-    ("--csv", "FILE", str, "save the verified rows of a query in this file"),
+    ("--csv", "FILE", local_path, "save the verified rows of a query in this file"),
 )
 """The options that take one value."""
 
@@ -74,7 +80,7 @@ def _options(arguments: Sequence[str]) -> dict[str, Any]:
         epilog="Exit code 6: verification failed; 1: the receipt could not be checked; 2: usage.",
         allow_abbrev=False,
     )
-    parser.add_argument("receipt", metavar="RECEIPT")
+    parser.add_argument("receipt", metavar="RECEIPT", type=local_path)
     for flag, value, kind, text in _OPTIONS:
         parser.add_argument(
             flag,

@@ -20,6 +20,7 @@ from stele.client.documents.outside_writes import before_rerun
 from stele.client.errors import Invalid
 from stele.common.errors import InputError
 from stele.common.files import is_special, replacing
+from stele.common.local_paths import local_path
 from stele.common.user_files import UserFile
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
@@ -112,7 +113,7 @@ def _stream_of(source: Content, stack: ExitStack) -> IO[bytes]:
     if isinstance(source, bytes | bytearray | memoryview):
         return io.BytesIO(source)
     if isinstance(source, str | os.PathLike):
-        source = stack.enter_context(open(source, "rb"))  # noqa: SIM115
+        source = stack.enter_context(open(local_path(source, Invalid), "rb"))  # noqa: SIM115
     if not hasattr(source, "read") or not isinstance(source.read(0), bytes):
         raise Invalid(f"a source is a path, bytes or a binary file, not {type(source).__name__}")
     return source
@@ -150,7 +151,9 @@ def staged(destination: Place) -> Iterator[Staged]:
 
     The body of the `with` statement must call `publish()` or raise. Raises Invalid.
     """
-    target = Path(destination) if isinstance(destination, str | os.PathLike) else destination
+    target = (
+        Path(local_path(destination, Invalid)) if isinstance(destination, str | os.PathLike) else destination
+    )
     if not isinstance(target, Path) and (not hasattr(target, "write") or hasattr(target, "encoding")):
         raise Invalid(f"a destination is a path or a binary file, not {type(target).__name__}")
     if not isinstance(target, Path) or is_special(target):

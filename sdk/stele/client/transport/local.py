@@ -15,6 +15,7 @@ from aiohttp.client_proto import ResponseHandler
 
 from stele.client.errors import FolderUnusable
 from stele.client.limits import CONNECTIONS_MAX
+from stele.common.local_paths import local_path
 from stele.common.system import IS_UNIX, needs_unix
 
 if TYPE_CHECKING:
@@ -25,7 +26,12 @@ def endpoint_of(folder: str | os.PathLike[str]) -> str:
     """Return the file: URL of a local ledger's folder. Raises FolderUnusable."""
     if not os.fspath(folder):
         raise FolderUnusable("the name of the ledger's folder is empty")
-    return Path(os.path.realpath(os.path.expanduser(folder))).as_uri()
+    advice = (
+        "give the path of the ledger's folder. For a cluster's address or a file:// URL, use "
+        "stele.client.BlockingClient(url).ledger(name)"
+    )
+    path = local_path(os.path.expanduser(folder), FolderUnusable, advice)
+    return Path(os.path.realpath(path)).as_uri()
 
 
 def user_of(endpoint: str) -> FolderUser:

@@ -18,7 +18,7 @@ from typing import TypeVar
 
 import msgspec
 
-from stele.client.errors import MemoryDamaged
+from stele.client.errors import Invalid, MemoryDamaged
 from stele.client.limits import (
     MEMORY_ENTRIES_MAX,
     MEMORY_LOCK_POLL_S,
@@ -26,6 +26,7 @@ from stele.client.limits import (
     MEMORY_SIZE_BYTES_MAX,
 )
 from stele.common.files import write_private
+from stele.common.local_paths import local_path
 from stele.common.system import lock_file, retry_in_use
 from stele.common.text import decode
 from stele.wire.journal import Departure
@@ -202,7 +203,7 @@ class CheckpointFile(CheckpointMemory):
     """
 
     def __init__(self, path: Path | str, on_unwritable: Callable[[str], None] | None = None) -> None:
-        self.path = Path(path)
+        self.path = Path(local_path(path, Invalid))
         self._on_unwritable = on_unwritable
         self._unwritten: _Contents | None = None
 
@@ -318,10 +319,11 @@ def state_path() -> Path:
     """The command line's checkpoint file.
 
     It is in $STELE_STATE_DIR, or the user's state directory. XDG Base Directory 0.8 names the latter.
+    Raises Invalid if $STELE_STATE_DIR is a URL.
     """
     own, base = os.environ.get("STELE_STATE_DIR", ""), os.environ.get("XDG_STATE_HOME", "")
     if own:
-        return Path(own) / _FILE
+        return Path(local_path(own, Invalid, "set STELE_STATE_DIR to a local folder")) / _FILE
     if os.path.isabs(base):
         return Path(base) / "stele" / _FILE
     try:
