@@ -150,6 +150,20 @@ def test_pruning_warns_of_versions(
     assert (pruned.code, "lifecycle" in pruned.err) == (0, version is not None)
 
 
+@pytest.mark.parametrize("versioned", ["backups/", "files/"])
+def test_pruning_warns_of_any_old_version(alone, tmp_path, monkeypatch, versioned):
+    """While versioning is suspended, only older objects have a version."""
+    place, head = unpack(PREVIOUS, tmp_path) / "backups", obstore.head
+    oldest = min(each for each in (place / versioned).rglob("*") if each.is_file())
+
+    def suspended(store, path):
+        return head(store, path) | {"version": "1" if place / path == oldest else None}
+
+    monkeypatch.setattr(obstore, "head", suspended)
+    pruned = alone("backup", "prune", place, "--keep", 1)
+    assert (pruned.code, "lifecycle" in pruned.err) == (0, True)
+
+
 @pytest.mark.parametrize("value", ["", "none"])
 def test_checksums_can_be_turned_off(value, bucket):
     with patch.dict(os.environ, AWS_CHECKSUM_ALGORITHM=value):

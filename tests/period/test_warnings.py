@@ -2,13 +2,18 @@
 
 from datetime import timedelta
 
+import obstore
 import pytest
 
 from stele.common.errors import InputError
 from stele.common.observer import Observer
 from stele.period.deletion import Archive
+from stele.period.export_folder import ExportFolder
 from stele.period.names import CLOSED_QUOTA_SIZE_BYTES, period_name
+from stele.period.records import Deletion
 from stele.period.rotation import _Rotation
+from tests.node.qldb.journals import use_account
+from tests.writers.bucket import serving
 
 pytestmark = pytest.mark.system
 
@@ -85,3 +90,21 @@ def test_an_unrecorded_export_is_kept_and_reported_once(log, tmp_path):
     (warning,) = warnings_of_a_run(log, keep_days=1, archive=Archive(tmp_path))
     assert export.name in warning
     assert export.exists()
+
+
+@pytest.mark.parametrize("version", [None, "1"])
+def test_a_bucket_that_keeps_an_earlier_export_is_reported(log, tmp_path, monkeypatch, version):
+    name, head, warnings = log.rotate(), obstore.head, []
+    ledger, period = log.client.ledger(name), log.listed().series.periods[name]
+    monkeypatch.setattr(obstore, "head", lambda *arguments: head(*arguments) | {"version": version})
+    with serving(tmp_path) as bucket:
+        use_account(monkeypatch, bucket)
+        archive, observer = Archive("s3://bucket"), Observer(warnings.append)
+        for table in ("first", "second"):
+            ledger.create_table(table)
+            report, export = archive.store(period, ledger, observer)
+        monkeypatch.setattr(ExportFolder, "remove", lambda _, name: (tmp_path / name).unlink())
+        record = Deletion(name, period.ledger_id, report.size, report.root.hex(), export)
+        archive.remove_prefixes(period, record, ledger, observer)
+    assert [each.name for each in tmp_path.iterdir()] == [export]
+    assert any("versioning" in each for each in warnings) == (version is not None)

@@ -202,3 +202,22 @@ def test_a_comparison_names_what_it_has_not_seen(books, lake, monkeypatch, caplo
     assert 3 <= int(re.search(r"(\d+) later", done.err)[1]) <= books.info().size - 2  # Seals count, too.
     for part in ("blocks 0 to 1", "only postings", "versioning"):
         assert part in done.err
+
+
+@pytest.mark.parametrize("run", range(3))
+def test_versioning_is_reported_after_its_suspension(books, lake, monkeypatch, caplog, run):
+    for number in range(3):
+        earlier = set(lake.rglob("*"))
+        books.put("postings", "k", {"amount": number})
+        sink(books, lake)
+        if number == run:
+            versioned = set(lake.rglob("*")) - earlier
+            monkeypatch.setattr(
+                Directory, "keeps_versions", lambda folder, name, old=versioned: folder._path / name in old
+            )
+    books.put("postings", "k", {})
+    sink(books, lake)
+    caplog.clear()
+    sink(books, lake)
+    assert caplog.text.count("versioning") == 1
+    assert "versioning" in stele("sink", "compare", books.name, lake).err

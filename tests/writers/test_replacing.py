@@ -69,7 +69,7 @@ def test_the_wait_for_another_writer_ends(tmp_path, monkeypatch):
 def test_a_generation_of_google_is_not_taken_for_versioning(tmp_path, monkeypatch):
     monkeypatch.setattr("obstore.head", lambda *_: {"version": "1"})
     repository = Repository(str(tmp_path))
-    assert repository.keeps_versions(Mock())
+    assert repository.keeps_versions(Mock(files=[]))
     repository.store = Mock(spec=GCSStore)
     assert not repository.keeps_versions(Mock())
 

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, BinaryIO, NamedTuple
@@ -22,10 +23,12 @@ from obstore.store import GCSStore, LocalStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, list_files, open_folder, replace_file
 from stele.common.drafts import is_draft
+from stele.common.local_paths import path_unless_url
 from stele.common.object_store import (
     explain,
     is_archived,
     is_unsupported,
+    is_versioned,
     open_store,
     open_writer,
     read_pieces,
@@ -52,7 +55,6 @@ _REQUESTS_MAX = 16
 ORPHANED_AFTER = timedelta(days=1)
 
 _ID = "[0-9]{8}T[0-9]{6}[.][0-9]{3}Z"
-_has_scheme = re.compile("(s3|gs|az|https?):").match
 _is_manifest = re.compile(f"{_BACKUPS}/({_ID})([.]age)?[.]json").fullmatch
 _is_lineage = re.compile(f"{_LINEAGE}/({_ID})[.]json").fullmatch
 
@@ -290,15 +292,11 @@ class Repository:
         self.archived: set[str] = set()
         """Ids of the backups whose manifest is unreadable only because it is in an archive storage tier."""
         self._unreadable_paths: list[str] = []
-        self._is_local = "://" not in place
         if not place or place.startswith("memory:"):
             raise RepositoryFailed(
                 f"{place!r} is not a valid backup location: give a directory, or s3://bucket/folder"
             )
-        if self._is_local and _has_scheme(place):
-            raise RepositoryFailed(
-                f"{place} is not a valid URL: write :// after the scheme, or ./ before a directory"
-            )
+        self._is_local = path_unless_url(place, RepositoryFailed) is not None
         try:
             if self._is_local and not create and not Path(place).exists():
                 raise RepositoryFailed(f"there is no directory {place}")
@@ -610,13 +608,21 @@ class Repository:
                 f"{hashed.hexdigest()}, expected {stored.size_bytes} bytes with {stored.sha256}"
             )
 
-    def keeps_versions(self, backup: Backup) -> bool:
+    def keeps_versions(self, backup: Backup, *others: Backup) -> bool:
         """Whether object versioning may keep a backup readable after deletion. Raises RepositoryFailed."""
         if isinstance(self.store, GCSStore):  # Each object has a generation, with or without versioning.
             _logger.warning("cannot tell whether %s keeps deleted objects: check its settings", self.place)
             return False
+        backups = (backup, *others)
+        # A file can be older than every manifest that names it.
+        files = {each.path_of(file) for each in backups for file in each.files}
+        paths = [*(each.manifest_path for each in backups), *files]
         try:
-            return obstore.head(self.store, backup.manifest_path)["version"] is not None
+            with ThreadPoolExecutor(_REQUESTS_MAX) as threads:
+                return any(threads.map(partial(is_versioned, self.store), paths))
+        except PermissionDeniedError as error:  # A backup job may be allowed to read only manifests.
+            _logger.warning("cannot tell whether the bucket keeps deleted files: %s", self.failure(error))
+            return False
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
 

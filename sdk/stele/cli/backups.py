@@ -48,6 +48,7 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
+from stele.common.object_store import versioning_warning
 from stele.encryption import Identities, Recipients
 from stele.format.wording import plural
 
@@ -487,11 +488,8 @@ def prune(
         kept = [_kept(repository, histories, keep) for histories in clusters]
         if delete_unreadable:
             repository.remove_unreadable()
-        if repository.keeps_versions(backups[-1]):
-            complain(
-                f"warning: {place} has versioning enabled, so pruned backups and their erased contents "
-                "can stay readable. Add a lifecycle rule that deletes noncurrent versions"
-            )
+        if repository.keeps_versions(*reversed(backups)):
+            complain(f"warning: {versioning_warning(place, 'pruned backups')}")
         for origin, histories in zip(chosen, kept, strict=True):
             record_divergence(repository, histories, lineages)
             ids = {each.id for history in histories for each in history}

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import obstore
 from obstore.exceptions import BaseError
-from obstore.store import ObjectStore, from_url
+from obstore.store import AzureStore, GCSStore, ObjectStore, S3Store, from_url
+
+from stele.common.store_settings import check_settings
 
 if TYPE_CHECKING:
     from obstore import GetOptions, WritableFile
@@ -32,6 +34,25 @@ _OBJECT_PARTS_MAX = 10_000
 _PARTS_MAX = 4
 """The number of parts that are uploaded at the same time."""
 
+_SERVICES = {S3Store: "AWS", AzureStore: "AZURE", GCSStore: "GOOGLE"}
+"""The prefix of each store's environment variables."""
+
+_OWN_SERVER = "for your own S3 server, give s3://bucket/folder and set AWS_ENDPOINT_URL to its address"
+_AUTHORITIES = "set SSL_CERT_FILE to a PEM file with the certificate of the server's authority"
+_TLS_FAILURES = {
+    r"InvalidCertificate\(\s*NotValidForName": (
+        "the server's certificate is for another host: use a name from the certificate in the store's address"
+    ),
+    r"InvalidCertificate\(\s*(Expired|NotValidYet)": (
+        "the server's certificate has expired or is not valid yet: renew it, or correct this machine's clock"
+    ),
+    r"CaUsedAsEndEntity": "the server's certificate is an authority's: give the server one with CA:FALSE",
+    r"InvalidCertificate": f"the server's certificate is not trusted: {_AUTHORITIES}",
+    r"No CA certificates": f"no certificate of an authority was found: {_AUTHORITIES}",
+    r"InvalidContentType": "the server does not speak TLS: enable TLS there, or use http:// in its address",
+}
+"""Maps patterns in the details of an error to their explanations. The first match counts."""
+
 
 class Failure(NamedTuple):
     """What an error of a store says, on one line."""
@@ -44,8 +65,12 @@ def open_store(url: str, **options: Any) -> ObjectStore:
     """The store at a URL such as s3://bucket/folder, with its options. Raises BaseError and ValueError."""
     if "#" in url or "?" in url:  # obstore would ignore the rest, and use another folder.
         raise ValueError("a store's URL has no query or fragment: write ? as %3F, # as %23, and % as %25")
+    if url.lstrip().lower().startswith("http:"):  # obstore would try WebDAV, and refuse it without TLS.
+        raise ValueError(f"an http:// URL does not name a bucket: {_OWN_SERVER}")
+    if re.search("://[^/]*`", url):  # obstore would panic.
+        raise ValueError("the URL has a backtick in its bucket: give s3://bucket/folder")
     # The parameter `client_options` would replace all options in the environment, such as AWS_ALLOW_HTTP.
-    for service, (name, value) in product(("AWS", "AZURE", "GOOGLE"), _TIME_LIMITS.items()):
+    for service, (name, value) in product(_SERVICES.values(), _TIME_LIMITS.items()):
         os.environ.setdefault(f"{service}_{name}", value)
     if os.environ.get("AWS_CHECKSUM_ALGORITHM") in ("", "none"):  # obstore refuses both.
         del os.environ["AWS_CHECKSUM_ALGORITHM"]
@@ -53,6 +78,8 @@ def open_store(url: str, **options: Any) -> ObjectStore:
     if os.environ.get("STELE_S3_CHECKSUMS") != "never":
         os.environ.setdefault("AWS_CHECKSUM_ALGORITHM", "sha256")  # Object Lock refuses uploads without one.
     store: ObjectStore = from_url(url, **options)
+    if type(store) in _SERVICES:
+        check_settings(_SERVICES[type(store)])
     return store
 
 
@@ -86,6 +113,26 @@ def upload(store: ObjectStore, path: str, file: Path) -> None:
     obstore.put(store, path, file, chunk_size=part_size_bytes, max_concurrency=_PARTS_MAX)
 
 
+def is_versioned(store: ObjectStore, path: str) -> bool:
+    """Whether an object exists and was written under versioning. Raises BaseError and OSError.
+
+    The bucket keeps such an object after its deletion, also while versioning is suspended. Google Cloud
+    Storage gives every object a generation, so the result there is False.
+    """
+    try:
+        return not isinstance(store, GCSStore) and obstore.head(store, path)["version"] is not None
+    except FileNotFoundError:
+        return False
+
+
+def versioning_warning(bucket: str, deleted: str) -> str:
+    """The warning that a bucket keeps the `deleted` objects."""
+    return (
+        f"{bucket} has versioning enabled or suspended, so erased contents can stay readable in {deleted}. "
+        "Add a lifecycle rule that deletes noncurrent versions"
+    )
+
+
 def is_archived(error: Exception) -> bool:
     """Whether an object cannot be read until it is retrieved from an archive tier."""
     return re.search("InvalidObjectState|BlobArchived|BlobBeingRehydrated", str(error)) is not None
@@ -102,13 +149,18 @@ def explain(error: Exception) -> Failure:
         return Failure("the object is archived: retrieve it from the archive tier", is_unreachable=False)
     summary, _, details = str(error).partition("\n\nDebug source:")
     summary = re.sub(r"<\?xml .*<Message>(.*?)</Message>.*", r"\1", summary, flags=re.DOTALL)
-    text = " ".join(summary.split())
+    text = re.sub(r"://[^/\s]*@", "://", " ".join(summary.split()))  # An endpoint may contain a password.
     if "BadScheme" in details:
         service = "AZURE" if "MicrosoftAzure" in details else "GOOGLE" if '"GCS"' in details else "AWS"
         return Failure(
             f"{text}: set {service}_ALLOW_HTTP=true for an address with http://", is_unreachable=False
         )
-    if re.search(r"\bkind: (Connect|Timeout)\b", details) is None:
-        return Failure(text, is_unreachable=False)
+    is_unreachable = re.search(r"\bkind: (Connect|Timeout)\b", details) is not None
+    for pattern, explanation in _TLS_FAILURES.items():
+        if re.search(pattern, details):
+            return Failure(f"{text}: {explanation}", is_unreachable)
+    if not is_unreachable:
+        is_webdav = "PROPFIND" in text
+        return Failure(f"{text}: this URL is taken for WebDAV; {_OWN_SERVER}" if is_webdav else text, False)
     causes = re.findall(r'\b(?:message|error): "([^"\\]+)"', details)  # The last is the operating system's.
     return Failure(": ".join([text, *causes[-1:]]), is_unreachable=True)

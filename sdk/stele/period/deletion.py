@@ -14,6 +14,7 @@ from stele.client import BlockingClient, BlockingLedger, Conflict, LedgerInfo
 from stele.client.times import time_text
 from stele.common.drafts import draft_folder, remove_abandoned
 from stele.common.errors import InputError
+from stele.common.object_store import versioning_warning
 from stele.common.observer import Observer
 from stele.encryption import Identities
 from stele.encryption.keys import temporary_keys
@@ -83,6 +84,8 @@ class Archive:
                     with folder.fetched(name) as path:
                         root = (VerifiedExport(path, None, observer=observer).report.root or b"").hex()
                 if root and wanted.startswith(root):
+                    if folder.keeps_versions(name):
+                        observer.warn(f"warning: {versioning_warning(str(folder), f'the export {name}')}")
                     folder.remove(name)
             except (InputError, VerificationError) as error:
                 observer.warn(f"warning: the earlier export {name} is kept: {error}")

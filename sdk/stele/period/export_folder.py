@@ -13,7 +13,7 @@ from tempfile import gettempdir
 from stele.common.drafts import draft_folder
 from stele.common.errors import InputError
 from stele.common.files import put_in_place, sync_directory
-from stele.common.object_store import read_pieces, upload
+from stele.common.object_store import is_versioned, read_pieces, upload
 from stele.common.observer import Observer
 from stele.common.place import Place
 from stele.period.records import Series
@@ -56,6 +56,11 @@ class ExportFolder(Place):
             with Path(folder, name).open("wb") as copy:
                 copy.writelines(read_pieces(self._store, name, self._store.head(name)["size"]))
             yield Path(folder, name)
+
+    def keeps_versions(self, name: str) -> bool:
+        """Whether an export may stay readable after its removal."""
+        with self.explaining("read"):
+            return self.path is None and is_versioned(self._store, name)
 
     def remove(self, name: str) -> None:
         with self.explaining("tidy"):

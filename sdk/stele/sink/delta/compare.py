@@ -93,7 +93,7 @@ async def compare(ledger: Ledger, location: str) -> Comparison:
         progress = catalogue.read_progress(table := Table(folder)) if folder.has_log() else None
         if progress is None or progress.position is None:
             raise NotFound(f"no sink has completed a batch in {location}")
-        entries, keeps_versions = catalogue.read_entries(table), table.keeps_versions()
+        entries, keeps_versions = catalogue.read_entries(table), table.kept_versions()
     with advising_new_folder():
         await progress.check(ledger, progress.tables)
     with closing(sqlite3.connect("")) as database:

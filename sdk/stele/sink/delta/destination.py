@@ -25,7 +25,7 @@ from stele.sink.delta import catalogue, checks
 from stele.sink.delta.columns import PARTS, REVISIONS, schema_of
 from stele.sink.delta.edits import Edit, Erasures, rows_by_table
 from stele.sink.delta.folders import folder_at, storage_errors
-from stele.sink.delta.table import POSITION, Stamp, Table
+from stele.sink.delta.table import POSITION, VERSIONED, Stamp, Table
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationRefused
 from stele.verify.merkle import leaf_hash
@@ -80,7 +80,8 @@ class DeltaDestination:
         if is_changed and self._catalogue.metadata(catalogue.WRITER) != self._writer:
             raise DestinationRefused(f"another sink writes to {self._root.url}, or it was emptied")
         self._known_version = self._catalogue.version
-        self._warn_of_versions()
+        if self._catalogue.kept_versions():
+            self._warn_of_versions()
 
     @storage_errors()
     def _check_tables(self) -> set[str]:
@@ -96,7 +97,7 @@ class DeltaDestination:
         return ahead
 
     def _warn_of_versions(self) -> None:
-        if not self.has_warned_of_versions and self._catalogue.keeps_versions():
+        if not self.has_warned_of_versions:
             self.has_warned_of_versions = True
             _logger.warning(checks.VERSIONING_WARNING)
 
@@ -124,8 +125,11 @@ class DeltaDestination:
                 new = rows.get(entry.id, REVISIONS.empty_table())
                 Edit(table, schema, new, erasures, is_current=own is not REVISIONS).commit(stamp)
                 self._unrecorded_seqs[name] = table.seq
+                if table.has_left_versions:
+                    self._warn_of_versions()
         self._record(stamp, Progress(self._progress.tables, position), entries)
-        self._warn_of_versions()
+        if not self.has_warned_of_versions and self._catalogue.keeps_versions():
+            self._warn_of_versions()
 
     def _table(self, entry: catalogue.Entry, name: str, schema: pa.Schema) -> Table:
         if name not in self._tables:
@@ -140,6 +144,7 @@ class DeltaDestination:
     def _record(self, stamp: Stamp, progress: Progress, entries: dict[str, catalogue.Entry]) -> None:
         table = self._catalogue
         own = {catalogue.PROGRESS: msgspec.json.encode(progress).decode(), catalogue.WRITER: self._writer}
+        own[VERSIONED] = self._root.child(catalogue.FOLDER).url if self.has_warned_of_versions else "no"
         stamp = Stamp(seq_of(progress.position), {**stamp.metadata, **own})
         seqs = self._unrecorded_seqs.items()
         if entries == self._entries:

@@ -16,7 +16,8 @@ from obstore.exceptions import BaseError
 from obstore.store import ObjectStore
 
 from stele.client import Invalid
-from stele.common.object_store import explain, open_store
+from stele.common.local_paths import path_unless_url
+from stele.common.object_store import explain, is_versioned, open_store
 from stele.sink.errors import DestinationDown, DestinationRefused
 
 
@@ -98,7 +99,7 @@ class S3Folder:
         return any(obstore.list(self._store, self._prefix + "_delta_log", chunk_size=1))
 
     def keeps_versions(self, name: str) -> bool:
-        return obstore.head(self._store, self._prefix + name)["version"] is not None
+        return is_versioned(self._store, self._prefix + name)
 
     def delete(self, names: list[str]) -> None:
         obstore.delete(self._store, [self._prefix + name for name in names])
@@ -121,7 +122,7 @@ def _folder_at(location: str) -> Folder:
             return S3Folder(open_store(location), location.rstrip("/"))
         except (BaseError, ValueError) as error:
             raise Invalid(explain(error).text) from error
-    if not location or re.match(r"[A-Za-z][\w+.-]+:/", location):
+    if not location or path_unless_url(location, Invalid) is None:
         raise Invalid("the place of Delta tables is the path of a directory, or s3://bucket/folder")
     path = Path(location).resolve()
     if path.is_file():

@@ -30,6 +30,8 @@ KEEP_REPLACED_S = 600.0
 """How long replaced files stay for running queries, unless something is erased."""
 
 POSITION = "stele.position"
+VERSIONED = "stele.versioned"
+"""The catalogue's URL if its bucket ever had versioning. A copy in another bucket has no old versions."""
 """The key in a Delta commit's `commitInfo` that holds the change stream position reached by that commit."""
 
 _APPLICATION = "stele"
@@ -71,6 +73,8 @@ class Table:
         self._folder = folder
         self._delta = DeltaTable(folder.url)
         self._swept_at_s = 0.0
+        self.has_left_versions = False
+        """Whether the bucket has kept a file that `commit` deleted."""
         if self._delta.protocol().min_reader_version > 1:
             raise DestinationRefused(f"another program has enabled features of Delta Lake in {folder.url}")
 
@@ -134,6 +138,12 @@ class Table:
     def keeps_versions(self) -> bool:
         """Whether the bucket had versioning at the newest commit."""
         return self._folder.keeps_versions(_log_file(self.version))
+
+    def kept_versions(self) -> bool:
+        """Whether the bucket had versioning at the first or the newest commit, or a sink has seen it."""
+        if self.keeps_versions() or self._folder.keeps_versions(_log_file(0)):
+            return True
+        return self.metadata(VERSIONED) == self._folder.url
 
     def files(self) -> list[DataFile]:
         return _files(self._delta)
@@ -205,6 +215,7 @@ class Table:
         self._folder.sync(_log_file(version))
         self._delta.load_as_version(version)
         if candidates and (unused := candidates - {each.name for each in self.files()}):
+            self.has_left_versions = self.has_left_versions or any(map(self._folder.keeps_versions, unused))
             self._folder.delete(sorted(unused))
 
     def has_unused_files(self) -> bool:
