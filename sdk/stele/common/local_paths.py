@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import re
 from collections.abc import Callable
@@ -9,7 +10,8 @@ from functools import lru_cache
 from pathlib import PurePath
 
 from stele.common.errors import UsageError
-from stele.common.observer import log_warning
+
+_logger = logging.getLogger("stele")
 
 _URL = re.compile(r"\s*([A-Za-z][\w+.:-]+:)[/\\]")
 """Matches a URL, also after Path has folded its slashes. A single letter is a drive of Windows."""
@@ -60,7 +62,8 @@ def _existing(text: str, refusal: Exception) -> str:
 
 @lru_cache(maxsize=64)
 def _warn_once(path: str) -> None:
-    log_warning(
-        f"warning: a path looks like a URL, but names the local {path}, and nothing is stored at the URL. "
-        "Move it, or give its absolute path"
+    _logger.warning(
+        "warning: a path looks like a URL, but names the local %s, and nothing is stored at the URL. "
+        "Move it, or give its absolute path",
+        path,
     )
