@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from stele.load import Records
 from tests.advice.following import advised, succeeds, written
 
 REPEAT = r"repeat (?:it )?with (--.*?) to load"
@@ -26,6 +27,28 @@ def test_a_load_is_finished_after_the_quota_was_raised(stele, client, books, sig
     client.create_ledger(books.name, quota_size_bytes=0)
     succeeds(stele(*command, *advised(REPEAT, refused.err)))
     assert written(books) == rows
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "later"),
+    [
+        ("log.csv", "item,price\ntea,2\njam,", "3\n"),
+        ("log.ndjson", '{"data":{"item":"tea","price":2}}\n{"data":{"it', 'em":"jam","price":3}}\n'),
+    ],
+)
+def test_the_rest_of_a_growing_file_is_loaded(stele, books, monkeypatch, name, first, later):
+    def grow(records, target):
+        monkeypatch.setattr(Records, "follow", follow)
+        Path(name).write_text(first + later)
+        follow(records, target)
+
+    follow, command = Records.follow, ("bulk", books.name, "t", name)
+    Path(name).write_text(first)
+    monkeypatch.setattr(Records, "follow", grow)
+    begun = stele(*command)
+    assert (begun.code, written(books)) == (0, ROWS[:1])
+    succeeds(stele(*command, *advised(REPEAT, begun.err.splitlines()[-1])))
+    assert written(books) == ROWS
 
 
 @pytest.mark.parametrize(

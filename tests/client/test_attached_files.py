@@ -9,7 +9,7 @@ import threading
 import pytest
 
 from node.upkeep import disk_space
-from stele.client import BlockingClient, Conflict, File, Invalid, NotFound
+from stele.client import BlockingClient, Conflict, File, IdempotencyKeyReused, Invalid, NotFound
 from stele.format.attachment import CHUNK_SIZE_BYTES
 from tests.client.test_attachments import (
     Http,
@@ -117,7 +117,7 @@ def test_a_rerun_of_a_transaction_attaches_the_same_content(node, ledger, kind):
     assert sizes == [4, 4]
 
 
-@pytest.mark.parametrize("later", [b"scan and more", b"sc", b"SCAN"])
+@pytest.mark.parametrize("later", [b"Scan and more", b"sc", b"SCAN"])
 @pytest.mark.parametrize("sent_bytes", [0, 4])
 async def test_a_file_that_changes_is_refused(ledger, tmp_path, later, sent_bytes):
     path = tmp_path / "a"
@@ -132,6 +132,41 @@ async def test_a_file_that_changes_is_refused(ledger, tmp_path, later, sent_byte
     assert await ledger.attachments("people", "p") == []
     touched = await ledger.attach("people", "p", path, progress=lambda *_: os.utime(path, (1, 1)))
     assert await fetched(ledger, touched) == later
+
+
+async def test_a_growing_file_is_attached_up_to_its_first_size(ledger, tmp_path, caplog):
+    path, content = tmp_path / "a", content_of(CHUNK_SIZE_BYTES + 5)
+    path.write_bytes(content)
+    with path.open("ab", buffering=0) as log:
+        first = await ledger.attach("people", "p", path, progress=lambda *_: log.write(b"line\n"))
+    assert await fetched(ledger, first) == content
+    assert [f" {path.stat().st_size - len(content)} " in each for each in caplog.messages] == [True]
+
+
+@pytest.mark.parametrize("content", [b"", b"one\n"])
+async def test_the_next_call_attaches_what_an_open_file_has_gained(ledger, tmp_path, content):
+    path = tmp_path / "a"
+    path.write_bytes(content)
+    with path.open("ab", buffering=0) as log, path.open("rb") as file:
+        first = await ledger.attach("people", "p", file, progress=lambda *_: log.write(b"line\n"))
+        rest = await ledger.attach("people", "p", file, name="rest")
+    assert await fetched(ledger, first) == content
+    assert content + await fetched(ledger, rest) == path.read_bytes()
+
+
+async def test_an_upload_is_repeated_after_its_file_has_grown(ledger, tmp_path):
+    path = tmp_path / "a"
+    path.write_bytes(content_of(4 * CHUNK_SIZE_BYTES))
+    with path.open("ab", buffering=0) as log:
+        with pytest.raises(Interrupted):
+            await ledger.attach("people", "p", path, idempotency_key="log", progress=interrupt)
+        log.write(b"line\n")
+        stored = await ledger.attach("people", "p", path, idempotency_key="log")
+        assert await fetched(ledger, stored) == path.read_bytes()
+        log.write(b"line\n")
+        with pytest.raises(IdempotencyKeyReused):
+            await ledger.attach("people", "p", path, idempotency_key="log")
+    assert await ledger.attachments("people", "p", superseded=True) == [stored]
 
 
 async def test_files_over_the_quota_leave_the_room_to_others(node, ledger):

@@ -1,19 +1,199 @@
-"""A load fails if its file changes."""
+"""A load takes the whole records of a growing file, and fails if its file changes otherwise."""
 
+import gzip
+import io
+import json
 import os
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+import xlsxwriter
 
+from stele.client.bulk.lines import chunks_of
+from stele.common import user_files
 from stele.common.errors import InputError
 from stele.common.user_files import UserFile, check_unchanged, open_unchanged
 from stele.load.options import LoadOptions
 from stele.load.records import Records
 from stele.load.sources import opened
 
+LOGS = {
+    "a.ndjson": ['{"id": "a", "t": "é"}\n', '{"id": "b", "t": "ß€\\nx"}\r\n', '{"id": "c", "t": "𝄞"}\n'],
+    "a.json": ['{\n"id": "a", "t": "é"}', '\n{\n"id": "b",\n"t": "ß€\\nx"}', '\n{\n"id": "c", "t": "𝄞"\n}'],
+    "a.csv": ["id,t\r\na,é\r\n", 'b,"ß€\nx"\r\n', "c,𝄞\r\n"],
+}
+DOCUMENTS = [{"id": "a", "t": "é"}, {"id": "b", "t": "ß€\nx"}, {"id": "c", "t": "𝄞"}]
 
-@pytest.mark.parametrize("later", ["id\na\nb\nc\n", "id\na\n", "id\nx\ny\n"])
+
+def append(path, content):
+    with path.open("ab") as file:
+        file.write(content)
+
+
+def documents_of(lines):
+    text = b"".join(chunk.data for chunk in chunks_of(lines))
+    return [json.loads(line)["data"] for line in text.splitlines()]
+
+
+def load_growing(path, added, *, given=None, **flags):
+    """Load a file that gains `added` once it is open. Returns the documents and the notices."""
+    notices = []
+    records = Records(given or path, LoadOptions(key="id", **flags), warn=notices.append)
+    with records.open() as source:
+        append(path, added)
+        documents = documents_of(records.lines(source))
+    assert records.added_bytes == len(added)
+    return documents, notices
+
+
+@pytest.mark.parametrize("name", LOGS)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+@pytest.mark.parametrize("is_redirected", [False, True])
+def test_a_file_that_grows_from_any_size_gives_its_whole_records(
+    tmp_path, monkeypatch, name, encoding, is_redirected
+):
+    path, content = tmp_path / name, "".join(LOGS[name]).encode(encoding)
+    ends = [len("".join(LOGS[name][:count]).encode(encoding)) for count in (1, 2, 3)]
+    flags = {"format": "csv"} if name == "a.csv" else {}
+    for size_bytes in range(ends[0], len(content)):
+        if name == "a.json" and size_bytes < len("".join(LOGS[name][:1]).encode(encoding)) + 2:
+            continue  # The layout is known only after two whole lines.
+        path.write_bytes(content[:size_bytes])
+        added = content[size_bytes:]
+        with path.open() as file:
+            monkeypatch.setattr("sys.stdin", file)
+            documents, notices = load_growing(path, added, given="-" if is_redirected else None, **flags)
+        assert documents == DOCUMENTS[: sum(end <= size_bytes for end in ends)]
+        assert [f" {len(added)} byte" in each for each in notices] == [True]
+
+
+@pytest.mark.parametrize("name", LOGS)
+def test_an_unchanged_file_needs_no_last_line_end(tmp_path, name):
+    path = tmp_path / name
+    path.write_bytes("".join(LOGS[name]).rstrip().encode())
+    assert load_growing(path, b"") == (DOCUMENTS, [])
+
+
+@pytest.mark.parametrize("name", LOGS)
+def test_a_file_may_grow_after_its_check(tmp_path, name):
+    path, notices = tmp_path / name, []
+    path.write_bytes("".join(LOGS[name][:2]).encode())
+    lines = iter(Records(path, LoadOptions(key="id"), warn=notices.append))
+    first = next(lines)
+    append(path, LOGS[name][2].encode())
+    assert (documents_of([first, *lines]), len(notices)) == (DOCUMENTS[:2], 1)
+
+
+def test_a_table_is_proposed_for_a_growing_file_on_standard_input(tmp_path, monkeypatch):
+    path, check = tmp_path / "a", user_files._Unchanged._status
+    path.write_text('{"id": "a"}\n{"i')
+
+    def grow(file):
+        append(path, b"d")
+        return check(file)
+
+    monkeypatch.setattr(user_files._Unchanged, "_status", grow)
+    with path.open() as file:
+        monkeypatch.setattr("sys.stdin", file)
+        assert [each.name for each in Records("-", LoadOptions(key="id")).propose().fields] == ["id"]
+
+
+def test_half_a_json_line_of_a_paused_writer_is_refused(tmp_path):
+    path = tmp_path / "a.ndjson"
+    path.write_text('{"id": "a"}\n{"id": "b", "n": 12')
+    records = Records(path, LoadOptions(key="id"))
+    assert (list(records)[1:], list(records.reasons)) == ([b"null"], [2])
+
+
+def test_the_last_csv_line_of_a_paused_writer_is_reported_or_skipped(tmp_path, caplog):
+    path = tmp_path / "a.csv"
+    path.write_text("id,t\na,one\nb,t")
+    assert load_growing(path, b"", skip_last_lines=1)[0] == [{"id": "a", "t": "one"}]
+    assert not caplog.records
+    list(Records(path))
+    assert len(caplog.records) == 1
+    os.utime(path, (1, 1))
+    list(Records(path))
+    assert len(caplog.records) == 1
+
+
+def test_a_csv_line_that_is_continued_after_it_was_taken_fails_the_load(tmp_path):
+    path = tmp_path / "a.csv"
+    path.write_text("id,t\na,one\nb,t")
+    lines = iter(Records(path))
+    next(lines)
+    append(path, b"wo\n")
+    with pytest.raises(InputError, match="may be incomplete"):
+        list(lines)
+
+
+def test_growth_does_not_hide_a_stray_quote(tmp_path):
+    path = tmp_path / "a.csv"
+    path.write_text('id,t\na,"one\nb,two\nc,three\n')
+    with pytest.raises(InputError, match="--quotes"):
+        load_growing(path, b"d,four\n")
+
+
+def parquet():
+    pq.write_table(pa.table({"id": ["a"]}), file := io.BytesIO())
+    return file.getvalue()
+
+
+def workbook():
+    with xlsxwriter.Workbook(file := io.BytesIO()) as book:
+        book.add_worksheet().write_column(0, 0, ["id", "a"])
+    return file.getvalue()
+
+
+@pytest.mark.parametrize(
+    ("name", "make"),
+    [
+        ("array.json", lambda: b'[\n{"id": "a"},\n{"id": "b"}'),
+        ("line.json", lambda: b'[{"id": "a"}, {"id'),
+        ("first.ndjson", lambda: b'{"id": "a'),
+        ("header.csv", lambda: b"id,na"),
+        ("a.csv.gz", lambda: gzip.compress(b"id\na\n")),
+        ("a.ndjson.gz", lambda: gzip.compress(b'{"id": "a"}\n')),
+        ("a.parquet", parquet),
+        ("a.xlsx", workbook),
+    ],
+)
+def test_a_file_without_a_usable_start_must_not_grow(tmp_path, name, make):
+    path = tmp_path / name
+    path.write_bytes(make())
+    with pytest.raises(InputError, match="has changed"):
+        load_growing(path, b"more")
+
+
+@pytest.mark.parametrize(("place", "reads"), [(0, 7), (99_999, 1)], ids=["start", "last read"])
+def test_a_file_that_grows_and_is_rewritten_is_refused(tmp_path, place, reads):
+    path, content = tmp_path / "a", bytearray(400_000)
+    path.write_bytes(content)
+    with open_unchanged(str(path), "a") as file:
+        for _ in range(2):
+            file.read1(50_000)
+        content[place] = 1
+        path.write_bytes(content + b"more")
+        with pytest.raises(InputError) as raised:
+            [file.read1(50_000) for _ in range(reads)]
+    assert type(raised.value) is user_files.FileChanged
+
+
+def test_a_busy_file_is_not_compared_on_every_read(tmp_path, monkeypatch):
+    path, compared, hash_range = tmp_path / "a", [], user_files._Unchanged._hash_range
+    path.write_bytes(bytes(1_000_000))
+    monkeypatch.setattr(user_files._Unchanged, "_hash_range", lambda *a: compared.append(hash_range(*a)))
+    with open_unchanged(str(path), "a") as file:
+        for _ in range(100):
+            file.read1(10_000)
+            append(path, b"more")
+        with pytest.raises(user_files.FileGrown):
+            file.read1(10_000)
+    assert len(compared) == 1
+
+
+@pytest.mark.parametrize("later", ["id\nx\ny\nz\n", "id\na\n", "id\nx\ny\n"])
 def test_a_file_that_changes_between_two_records_is_refused(tmp_path, later):
     path = tmp_path / "a.csv"
     path.write_text("id\na\nb\n")
@@ -35,7 +215,7 @@ def test_a_rewritten_parquet_file_is_refused(tmp_path):
         list(lines)
 
 
-def test_a_growing_file_on_standard_input_is_refused(tmp_path, monkeypatch):
+def test_a_growing_document_or_script_is_refused(tmp_path, monkeypatch):
     path = tmp_path / "a"
     path.write_text("one")
     with path.open() as file:

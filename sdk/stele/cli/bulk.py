@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+import subprocess
 import sys
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Any
@@ -121,6 +122,8 @@ def bulk(
             f"if you repeat this load with other flags, also give --idempotency-key {load_key}, or its "
             "records are written twice. Flags that change loaded records need an empty table"
         )
+    if records.added_bytes:
+        complain(f"repeat with {_again(load_key, records)} to load the rest")
     return _print_report(report, records, session)
 
 
@@ -155,4 +158,5 @@ def _print_report(report: BulkReport, records: Records, output: Output) -> int:
 
 def _again(load_key: str, records: Records) -> str:
     """The flags that repeat a load, to add to its command."""
-    return shlex.join(["--idempotency-key", load_key, *(f"--inferred={each}" for each in records.inferred)])
+    flags = ["--idempotency-key", load_key, *(f"--inferred={each}" for each in records.inferred)]
+    return subprocess.list2cmdline(flags) if sys.platform == "win32" else shlex.join(flags)

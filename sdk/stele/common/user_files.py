@@ -28,57 +28,115 @@ class FileChanged(InputError):
         super().__init__(f"{name} has changed while it was read: wait until no program writes to it")
 
 
+class FileGrown(FileChanged):
+    """A file has only gained bytes at its end. A reader of whole records may treat this as the end."""
+
+    def __init__(self, name: str, added_bytes: int) -> None:
+        super().__init__(name)
+        self.added_bytes = added_bytes
+
+
 def open_unchanged(file: str | int, name: str) -> io.BufferedReader:
-    """Open a path or a descriptor. Reads raise FileChanged once a regular file has been modified."""
+    """Open a path or a descriptor. Reads raise FileChanged once a regular file is cut or rewritten.
+
+    A growing file is read up to its present size. There, reads raise FileGrown instead of returning b"", so
+    `readline` never returns half a line.
+    """
     return io.BufferedReader(_Unchanged(file, name))
 
 
 def check_unchanged(file: IO[bytes]) -> None:
-    """Raise FileChanged if a file from `open_unchanged` has been modified, also after its last read."""
+    """Raise FileChanged or FileGrown if a file from `open_unchanged` has changed since its opening."""
     if isinstance(raw := getattr(file, "raw", None), _Unchanged) and not raw.closed:
         raw.check()
 
 
+def status_of(file: IO[bytes]) -> os.stat_result | None:
+    """The present status of a regular file from `open_unchanged`; None for anything else, such as a pipe."""
+    if not isinstance(raw := getattr(file, "raw", None), _Unchanged) or raw.closed:
+        return None
+    status = os.fstat(raw.fileno())
+    return status if stat.S_ISREG(status.st_mode) else None
+
+
 class _Unchanged(io.FileIO):
-    """Hashes the file up to the furthest byte read, to tell a touched file from a rewritten one."""
+    """Hashes the file up to the furthest byte read, to tell a touched or grown file from a rewritten one."""
 
     def __init__(self, file: str | int, name: str) -> None:
         super().__init__(file, closefd=not isinstance(file, int))
-        self._name, self._status = name, os.fstat(self.fileno())
-        self._is_regular = stat.S_ISREG(self._status.st_mode)
+        self._name, self._compared = name, os.fstat(self.fileno())
+        self._is_regular = stat.S_ISREG(self._compared.st_mode)
+        self._first_size_bytes = self._seen_size_bytes = self._compared.st_size
         self._digest, self._hashed_bytes = hashlib.sha256(), 0
+        self._last_start, self._last_content = 0, b""
 
     def check(self) -> None:
         if not self._is_regular:
             return
-        status = os.fstat(self.fileno())
-        if status.st_size != self._status.st_size:
-            raise FileChanged(self._name)
-        if status.st_mtime_ns != self._status.st_mtime_ns:
-            present = hashlib.sha256()
-            self._hash_range(present, 0, self._hashed_bytes)
-            if present.digest() != self._digest.digest():
-                raise FileChanged(self._name)
-            self._status = status
+        status = self._status()
+        self._compare(status)
+        if status.st_size > self._first_size_bytes:
+            raise FileGrown(self._name, status.st_size - self._first_size_bytes)
 
     def readinto(self, buffer: Any, /) -> int:
         size_bytes = super().readinto(buffer)
-        self._check_read(memoryview(buffer)[:size_bytes])
+        if not self._is_regular:
+            return size_bytes
+        start = self.tell() - size_bytes
+        # Only growth limits a read, because files such as those in /proc report the size 0.
+        status = self._status()
+        has_grown = status.st_size > self._first_size_bytes
+        if has_grown:
+            size_bytes = max(0, min(size_bytes, self._first_size_bytes - start))
+            self._check_last_read()  # A full check on every read of a busy log would take quadratic time.
+            self.seek(start + size_bytes)
+        self._note_read(memoryview(buffer)[:size_bytes])
+        if not has_grown:
+            self._compare(status)
+        elif not size_bytes:
+            self.check()
         return size_bytes
 
     def readall(self) -> bytes:
         content = super().readall()
-        self._check_read(content)
+        self._note_read(content)
+        self.check()
         return content
 
-    def _check_read(self, content: bytes | memoryview) -> None:
-        if self._is_regular and content and (end := self.tell()) > self._hashed_bytes:
-            start = end - len(content)
+    def _status(self) -> os.stat_result:
+        """The file's present status. Raises FileChanged if the file has shrunk."""
+        status = os.fstat(self.fileno())
+        if status.st_size < self._seen_size_bytes:
+            raise FileChanged(self._name)
+        self._seen_size_bytes = status.st_size
+        return status
+
+    def _compare(self, status: os.stat_result) -> None:
+        """Raise FileChanged if the file was modified within the part that has been read."""
+        if (status.st_size, status.st_mtime_ns) != (self._compared.st_size, self._compared.st_mtime_ns):
+            present = hashlib.sha256()
+            self._hash_range(present, 0, self._hashed_bytes)
+            if present.digest() != self._digest.digest():
+                raise FileChanged(self._name)
+            self._compared = status
+
+    def _check_last_read(self) -> None:
+        """Raise FileChanged if the previous read's bytes differ, as in a file that was replaced in place."""
+        self.seek(self._last_start)
+        if self.read(len(self._last_content)) != self._last_content:
+            raise FileChanged(self._name)
+
+    def _note_read(self, content: bytes | memoryview) -> None:
+        if not self._is_regular or not content:
+            return
+        end = self.tell()
+        start = end - len(content)
+        self._last_start, self._last_content = start, bytes(content[:_PIECE_SIZE_BYTES])
+        if end > self._hashed_bytes:
             if start > self._hashed_bytes:
                 self._hash_range(self._digest, self._hashed_bytes, start)
             self._digest.update(content[max(0, self._hashed_bytes - start) :])
             self._hashed_bytes = end
-        self.check()
 
     def _hash_range(self, digest: hashlib._Hash, start: int, end: int) -> None:
         position = self.tell()
@@ -124,8 +182,9 @@ _spools: dict[int, _Spool] = {}
 class UserFile:
     """Context manager: thread-safe random access to a binary file, from its current position on.
 
-    On exit the file is at its end, or after an exception back at its starting position. Worker threads left
-    over from a cancelled call can no longer seek in it. The methods block, and raise OSError and InputError.
+    A growing file is read up to its measured size. On exit the file is at that position, or after an
+    exception back at its starting position. Worker threads left over from a cancelled call can no longer seek
+    in it. The methods block, and raise OSError and InputError.
     """
 
     def __init__(self, stream: IO[bytes], name: str) -> None:
@@ -137,6 +196,7 @@ class UserFile:
         self._start: int | None = None
         self._lock = threading.Lock()
         self._is_released = False
+        self._added_bytes = 0
         self.size_bytes, self.sha256 = 0, ""
 
     def __enter__(self) -> UserFile:
@@ -149,6 +209,11 @@ class UserFile:
                 _spools.pop(id(self._stream), None)
             else:
                 self.rewind()
+        if error is None and self._added_bytes:
+            log_warning(
+                f"{self._name} has grown while it was read: its first {self.size_bytes} bytes are stored, "
+                f"and {self._added_bytes} later bytes are left out"
+            )
 
     def rewind(self) -> None:
         """Go back to the first position, so that a repeated call reads the same content."""
@@ -171,10 +236,13 @@ class UserFile:
         self.sha256 = self._present_sha256()
 
     def check_unchanged(self) -> None:
-        """Raise FileChanged unless the file still has the measured content. Leaves the file at its end."""
-        self._present_size_bytes()  # Seeking to the end discards what the file object has buffered.
-        if (self._present_sha256(), self._present_size_bytes()) != (self.sha256, self.size_bytes):
+        """Raise FileChanged unless the file still begins with the measured content, and seek past it."""
+        # Seeking to the file's end also discards what the file object has buffered.
+        self._added_bytes = self._present_size_bytes() - self.size_bytes
+        if self._added_bytes < 0 or self._present_sha256() != self.sha256:
             raise FileChanged(self._name)
+        with self._lock:
+            self._file.seek(self._held_start() + self.size_bytes)
 
     def read(self, offset_bytes: int, size_bytes_max: int) -> bytes:
         """Read bytes at an offset. Raises FileChanged if the file has become shorter since `measure`."""

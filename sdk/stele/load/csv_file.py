@@ -11,6 +11,7 @@ from dataclasses import replace
 from itertools import chain, islice
 
 from stele.common.errors import InputError, UsageError
+from stele.common.user_files import FileGrown
 from stele.load.cells import EMPTY_TEXT
 from stele.load.columns import Refuse
 from stele.load.options import LoadOptions, format_of
@@ -47,7 +48,7 @@ def read_table(
     """
     csv.field_size_limit(CELL_SIZE_CHARACTERS_MAX)
     name = source.name
-    lines = _lines(io.TextIOWrapper(source.begin(), encoding="utf-8", newline=""), name)
+    lines = _lines(source)
     if options.skip_last_lines:
         blank = "".join(_DELIMITERS) + '" \r\n'
         lines = without_last(lines, options.skip_last_lines, lambda line: line.strip(blank))
@@ -63,16 +64,29 @@ def read_table(
     above, notices = skipped_lines(name, _sampled_rows(sample, delimiter, skipped, options), options, known)
     del sample[: max(above - skipped, 0)]
     spaced = _is_spaced(sample, delimiter)
-    rows = _rows(chain(sample, lines), delimiter, spaced, name, max(above, skipped), options)
+    rows = _rows(chain(sample, lines), delimiter, spaced, source, max(above, skipped), options)
     table = table_of(name, rows, options, refuse, sift, delimiter)
     return replace(table, notices=[*notices, *table.notices])
 
 
-def _lines(text: io.TextIOBase, name: str) -> Iterator[str]:
-    while line := text.readline(LINE_SIZE_CHARACTERS_MAX):
-        if len(line) == LINE_SIZE_CHARACTERS_MAX:
-            raise InputError(f"{name} has a line of more than {LINE_SIZE_CHARACTERS_MAX} characters")
-        yield line
+def _lines(source: Source) -> Iterator[str]:
+    """All lines, or the whole lines of a growing file. Sets `source.ending`."""
+    text, line = io.TextIOWrapper(source.begin(), encoding="utf-8", newline=""), ""
+    try:
+        while line := text.readline(LINE_SIZE_CHARACTERS_MAX):
+            if len(line) == LINE_SIZE_CHARACTERS_MAX:
+                raise InputError(
+                    f"{source.name} has a line of more than {LINE_SIZE_CHARACTERS_MAX} characters"
+                )
+            if line[-1] not in "\r\n":
+                source.ending.lacks_line_end = True
+                yield line
+                return  # Another read could report growth, and hide that this line was taken.
+            yield line
+    except FileGrown:
+        if not source.may_grow or not line:
+            raise
+        source.ending.is_cut, source.ending.lacks_line_end = True, False
 
 
 def _sample(lines: Iterator[str]) -> list[str]:
@@ -156,10 +170,18 @@ def _begins_late(widths: Sequence[int]) -> bool:
 
 
 def _rows(
-    lines: Iterator[str], delimiter: str, spaced: bool, name: str, skipped: int, options: LoadOptions
+    lines: Iterator[str], delimiter: str, spaced: bool, source: Source, skipped: int, options: LoadOptions
 ) -> Iterator[Row]:
     """All rows. Raises InputError with the line in which a malformed record begins."""
+    name = source.name
     written: list[str] = []
+
+    def check_joined_lines() -> None:
+        if options.quotes is None and _are_rows(written, delimiter, width, spaced):
+            raise InputError(
+                f"{name}: a quote in line {begins} joins {len(written)} lines that look like rows; give "
+                "--quotes none if quotes are ordinary characters, or --quotes double if it is one cell"
+            )
 
     def noted() -> Iterator[str]:
         for line in lines:
@@ -177,11 +199,8 @@ def _rows(
     begins, width, has_empty_texts = 1 + skipped, 0, has_quotes
     try:
         for row in reader:
-            if len(written) > 1 and options.quotes is None and _are_rows(written, delimiter, width, spaced):
-                raise InputError(
-                    f"{name}: a quote in line {begins} joins {len(written)} lines that look like rows; give "
-                    "--quotes none if quotes are ordinary characters, or --quotes double if it is one cell"
-                )
+            if len(written) > 1:
+                check_joined_lines()
             is_filled = any(row) and any(map(str.strip, row))
             if is_filled and not width:
                 width = len(row)
@@ -205,6 +224,9 @@ def _rows(
     except csv.Error as error:
         reason = str(error)
         if reason == "unexpected end of data":
+            if source.ending.is_cut:  # The cell ends in the part that was added.
+                check_joined_lines()
+                return
             reason = "a quoted cell is not closed; see --quotes"
         elif "expected after" in reason:
             reason = (

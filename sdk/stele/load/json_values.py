@@ -8,16 +8,17 @@ from __future__ import annotations
 import io
 import json
 import re
-from codecs import BOM_UTF8
+from codecs import BOM_UTF8, getincrementaldecoder
 from collections.abc import Iterator
 from itertools import chain, repeat
 
 import msgspec
 
 from stele.common.errors import InputError
+from stele.common.user_files import FileChanged, FileGrown
 
 VALUE_SIZE_BYTES_MAX = 64 * 1024 * 1024
-_PIECE_SIZE_CHARACTERS = 64 * 1024
+_PIECE_SIZE_BYTES = 64 * 1024
 
 _space = re.compile(r"[ \t\r\n\ufeff]*")
 """White space between values. Concatenated files can have a byte order mark there."""
@@ -29,7 +30,8 @@ def json_values(stream: io.BufferedReader, name: str) -> Iterator[tuple[int, byt
     """The values of a UTF-8 stream, each with its first line, and as text on one line. Raises InputError.
 
     A line of NDJSON that is not JSON is returned too, for the server to refuse. An empty line yields b"", so
-    that later records keep their numbers.
+    that later records keep their numbers. A growing file raises FileGrown after its last whole value, or
+    FileChanged within an array.
     """
     read: list[bytes] = []
     first = _line(stream, name, read)
@@ -49,8 +51,7 @@ def json_values(stream: io.BufferedReader, name: str) -> Iterator[tuple[int, byt
         begun = chain(repeat(b"", empty), [first], repeat(b"", len(read) - empty - 2), [second])
         yield from enumerate(chain(begun, _lines(stream, name)), start=1)
         return
-    text = io.TextIOWrapper(stream, encoding="utf-8", newline="")
-    yield from _Layout(b"".join(read).decode(), text, name).values()
+    yield from _Layout(b"".join(read).decode(), stream, name).values()
 
 
 def _is_whole(line: bytes) -> bool:
@@ -87,9 +88,10 @@ def _lines(stream: io.BufferedReader, name: str, read: list[bytes] | None = None
 class _Layout:
     """Splits text into values regardless of line ends. Buffers only the current value."""
 
-    def __init__(self, start: str, rest: io.TextIOWrapper, name: str) -> None:
+    def __init__(self, start: str, rest: io.BufferedReader, name: str) -> None:
         self._text = start
         self._rest = rest
+        self._decode = getincrementaldecoder("utf-8")().decode
         self._name = name
         self._at = 0
         self._line = 1
@@ -100,18 +102,25 @@ class _Layout:
             if self._text[self._at] != "[":
                 yield self._line, self._value()
                 continue
+            try:
+                yield from self._elements()
+            except FileGrown:
+                raise FileChanged(self._name) from None
+
+    def _elements(self) -> Iterator[tuple[int, bytes]]:
+        """The elements of the array at the current position."""
+        self._at += 1
+        if self._expect() == "]":
             self._at += 1
-            if self._expect() == "]":
-                self._at += 1
-                continue
-            mark = ","
-            while mark == ",":
-                self._expect()
-                yield self._line, self._value()
-                mark = self._expect()
-                if mark not in ",]":
-                    raise self._malformed("a comma or the end of the array is missing")
-                self._at += 1
+            return
+        mark = ","
+        while mark == ",":
+            self._expect()
+            yield self._line, self._value()
+            mark = self._expect()
+            if mark not in ",]":
+                raise self._malformed("a comma or the end of the array is missing")
+            self._at += 1
 
     def _value(self) -> bytes:
         """Parse the value at the current position."""
@@ -151,9 +160,15 @@ class _Layout:
         """Read more text. Doubles the buffer, so that large values are rescanned only a few times."""
         self._text = self._text[self._at :]
         self._at = 0
-        piece = self._rest.read(max(_PIECE_SIZE_CHARACTERS, len(self._text)))
-        self._text += piece
-        return bool(piece)
+        more, size_bytes = bytearray(), max(_PIECE_SIZE_BYTES, len(self._text))
+        try:
+            while len(more) < size_bytes and (piece := self._rest.read1(size_bytes)):
+                more += piece
+        except FileGrown:
+            if not more:  # Otherwise the next call raises it.
+                raise
+        self._text += self._decode(more)
+        return bool(more)
 
     def _malformed(self, what: str) -> InputError:
         return InputError(f"{self._name}: line {self._line} is not JSON: {what}")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
+import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
@@ -19,9 +20,10 @@ from stele.client.bulk.target import BulkTarget
 from stele.client.limits import BULK_REFUSALS_KEPT_MAX
 from stele.common.errors import InputError, UsageError
 from stele.common.observer import Warn, log_warning
-from stele.common.user_files import check_unchanged
+from stele.common.user_files import FileGrown, check_unchanged, status_of
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
+from stele.format.wording import plural
 from stele.load.cells import exact_json
 from stele.load.column_types import held_types
 from stele.load.columns import stored_document
@@ -46,6 +48,8 @@ ENCODING_CURE = "name the file's encoding with --encoding, such as cp1252 or utf
 _NO_TARGET = BulkTarget("")
 _TYPED_RECORDS = 200
 """How many JSON records have their types compared with the types in the table."""
+_WRITER_PAUSE_S_MAX = 60
+"""A file that was modified within this time may have a writer that has only paused."""
 
 
 def _fault(text: bytes) -> str:
@@ -57,12 +61,24 @@ def _fault(text: bytes) -> str:
     return "it cannot be read"
 
 
+def _whole_values(source: Source) -> Iterator[tuple[int, bytes]]:
+    """The JSON values of a file with their lines. In a growing file, those that were whole at its opening."""
+    value = None
+    try:
+        for value in json_values(source.begin(), source.name):
+            yield value
+    except FileGrown:
+        if not source.may_grow or value is None:
+            raise
+
+
 class Records:
     """The records of a CSV, JSON, xlsx or Parquet file, as the lines for `Ledger.bulk`.
 
     A refused record is replaced by a line that the server refuses, and an empty one by an empty line, so that
     every record keeps its line number when the load is repeated. Reading raises InputError and UsageError.
-    A file that does not fit the table is refused before its first line.
+    A file that does not fit the table is refused before its first line. A growing text file is read up to the
+    size that it had when it was opened.
     """
 
     _used_stdin: ClassVar[object] = None
@@ -83,6 +99,8 @@ class Records:
         """
         self.left_out = 0
         """How many rows the last complete reading left out as totals or closing remarks."""
+        self.added_bytes = 0
+        """How many bytes the file gained during the last complete reading, which has left them out."""
         self._keys: set[int] | None = set()
 
     def __iter__(self) -> Iterator[Line]:
@@ -121,7 +139,7 @@ class Records:
                     f"--skip-last-lines is for CSV files and workbooks, and {source.name} is neither"
                 )
             yield source if source.container is None else stack.enter_context(seekable(source))
-            check_unchanged(source.raw)
+            self._check_ending(source)
 
     def lines(self, source: Source) -> Iterator[Line]:
         """Convert each record of the open file to one line of a bulk load request."""
@@ -167,6 +185,32 @@ class Records:
             for each in report.refusals
         ]
 
+    def _check_ending(self, source: Source) -> None:
+        """Warn of a file that has grown. Raises InputError for other changes, or if a record may be cut."""
+        may_be_cut = source.ending.lacks_line_end and not self._options.skip_last_lines
+        self.added_bytes = 0
+        try:
+            check_unchanged(source.raw)
+        except FileGrown as grown:
+            if not source.may_grow:
+                raise
+            if may_be_cut:
+                raise InputError(
+                    f"{source.name} has grown after its last line was read without a line end, so that "
+                    "record may be incomplete: compare its document with the file, and correct the document"
+                ) from None
+            self.added_bytes = grown.added_bytes
+            self._warn(
+                f"{source.name} has grown by {plural(grown.added_bytes, 'byte')} while it was read: these "
+                "are left out, and so is a record that ends in them"
+            )
+        status = status_of(source.raw)
+        if may_be_cut and status is not None and time.time() - status.st_mtime < _WRITER_PAUSE_S_MAX:
+            log_warning(
+                f"{source.name} was written just now, and its last line has no line end: that line counts as "
+                "a whole record. If a program still writes to the file, check that record"
+            )
+
     def _is_table(self, source: Source) -> bool:
         return source.container is not None or format_of(source.name, self._options.format)[0] == "csv"
 
@@ -182,7 +226,7 @@ class Records:
         return proposal.declaration(documents, records.table.names, given, self._warn)
 
     def _json_documents(self, source: Source) -> Iterator[dict[str, Any]]:
-        for line, text in json_values(source.begin(), source.name):
+        for line, text in _whole_values(source):
             try:
                 document = self._document_in(text, _NO_TARGET)
             except ValueError as error:
@@ -194,7 +238,7 @@ class Records:
         """Whether a JSON file for a table with a primary key begins with {"key", "data", …}."""
         if self._rule is None or self._rule.declaration is None or not source.rewindable:
             return False
-        text = next((text for _, text in json_values(source.begin(), source.name) if text), b"")
+        text = next((text for _, text in _whole_values(source) if text), b"")
         with suppress(ValueError):  # The load reports it.
             first = exact_json(text.decode())
             return isinstance(first, dict) and "data" in first and not first.keys() >= {*self._rule.fields}
@@ -237,7 +281,7 @@ class Records:
         """Read all of a file once, to detect errors before anything is loaded."""
         declaration, first = self._target.declaration, []
         names: dict[str, Any] = {}
-        for number, (line, text) in enumerate(json_values(source.begin(), source.name), start=1):
+        for number, (line, text) in enumerate(_whole_values(source), start=1):
             if number <= _TYPED_RECORDS and self._target.documents:
                 first.append(text)
             try:
@@ -275,7 +319,7 @@ class Records:
         if source.rewindable:
             self._check_json(source)
         declaration = self._target.declaration
-        for number, (_, text) in enumerate(json_values(source.begin(), source.name), start=1):
+        for number, (_, text) in enumerate(_whole_values(source), start=1):
             if self._rule is None or not text:
                 yield text
             elif declaration is None:

@@ -4,20 +4,19 @@ from __future__ import annotations
 
 import gzip
 import io
-import os
 import re
-import stat
 import tempfile
 import zlib
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import BinaryIO, Literal, cast
 
 from stele.common.errors import InputError, UsageError
+from stele.common.local_paths import local_path
 from stele.common.text import NotText, Utf8Stream, check_encoding
 from stele.common.text import read_exact as read_exact
-from stele.common.user_files import open_unchanged
+from stele.common.user_files import open_unchanged, status_of
 from stele.encryption import Identities, IdentityNeeded
 from stele.encryption.streams import AGE_STARTS, decrypting
 from stele.load.standard_input import standard_input
@@ -46,6 +45,16 @@ _UNREADABLE = {
 """The magic bytes of unsupported formats that users often try to load."""
 
 
+@dataclass(slots=True)
+class Ending:
+    """How the latest pass over a CSV file has ended."""
+
+    is_cut: bool = False
+    """The file has grown, so the pass stopped at the last whole line."""
+    lacks_line_end: bool = False
+    """The last line was taken without a line end, so it is whole only if its writer has finished."""
+
+
 @dataclass(frozen=True, slots=True)
 class Source:
     """An open input.
@@ -60,6 +69,12 @@ class Source:
     encoding: str = "utf-8"
     container: Container | None = None
     """The format of a file that is not text."""
+    ending: Ending = field(default_factory=Ending, compare=False)
+
+    @property
+    def may_grow(self) -> bool:
+        """Whether the start of the file can be read without its end: it is text, and not compressed."""
+        return self.container is None and self.unpacked is self.raw
 
     @property
     def rewindable(self) -> bool:
@@ -102,9 +117,9 @@ def opened(
             if path == STANDARD_INPUT:
                 raw, size_bytes = stack.enter_context(standard_input()), None
             else:
-                raw = stack.enter_context(open_unchanged(path, path))
-                status = os.fstat(raw.fileno())
-                size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else None
+                raw = stack.enter_context(open_unchanged(local_path(path, InputError), path))
+                status = status_of(raw)
+                size_bytes = None if status is None else status.st_size
             plain = stack.enter_context(_plain(path, raw, identities))
             yield _source(path, raw, plain, size_bytes, codec)
     except ConnectionError:
@@ -149,8 +164,9 @@ def _source(
 @contextmanager
 def seekable(source: Source) -> Iterator[Source]:
     """A source that allows random access: itself, or a temporary copy. Raises InputError."""
-    if source.rewindable and source.unpacked is source.raw:
-        yield source
+    status = status_of(source.unpacked)
+    if status is not None and (source.rewindable or source.unpacked.tell() == 0):
+        yield replace(source, size_bytes=status.st_size)  # Standard input may be a redirected file.
         return
     with tempfile.TemporaryFile() as copy:
         while piece := source.unpacked.read(_PIECE_SIZE_BYTES):

@@ -294,7 +294,8 @@ class Attachments:
         The file is committed with a new revision, which has `data`, or else the document's present content.
         It is kept as long as that revision's content. After an interruption, the same call sends only the
         missing chunks; a failed call rewinds an open file to where it was. Raises as `put`, OSError, and
-        Invalid if the file changes before the commit.
+        Invalid if the file shrinks or is rewritten before the commit. A growing file is stored up to the size
+        that it had when the call began, and a warning is logged.
 
             await ledger.attach("patients", "p-4", "scan.pdf")
         """
