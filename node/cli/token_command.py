@@ -17,7 +17,8 @@ from node.config import Config
 from node.own_node import NotDone
 from node.trust.keys.key_rotation import KeyRotationFailed
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from stele.common.files import token_in, write_private
+from stele.common.errors import InputError
+from stele.common.files import check_writable, token_in, write_private
 from stele.hardware import HardwareKeyError
 
 token_app = App(name="token", config=SOURCES)
@@ -55,11 +56,12 @@ def token(
     try:
         if file is not None:
             token_in(file)
+            check_writable(file)
         made = make_admin_token(settings, principal, time.time_ns() // 1000 + days * _DAY_US)
         if file is not None:
             write_private(file, f"{made}\n".encode())
             return EXIT_OK
-    except (NotDone, KeyRotationFailed, SigningKeyInvalid, HardwareKeyError, OSError) as error:
+    except (NotDone, KeyRotationFailed, SigningKeyInvalid, HardwareKeyError, InputError, OSError) as error:
         return fail(str(error), EXIT_FAILED)
     sys.stdout.write(f"{made}\n")
     return EXIT_OK

@@ -27,10 +27,9 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Guarded]:
     served.stop()
 
 
-@pytest.fixture
-def stele(node: Guarded, alone: Stele, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Stele:
-    """An administrator's command, whose token was made on the node's host."""
-    config, file = node.config, tmp_path / "admin.token"
+def token_on_host(node: Guarded, file: Path) -> object:
+    """Run `steled token`, and return its exit code."""
+    config = node.config
     settings = {
         "node-id": config.node_id,
         "data-dir": config.data_dir,
@@ -38,7 +37,14 @@ def stele(node: Guarded, alone: Stele, monkeypatch: pytest.MonkeyPatch, tmp_path
         "http-port": config.http_port,
     }
     options = [f"--{name}={value}" for name, value in settings.items()]
-    assert steled(["token", *options, "--insecure", f"--output={file}"]) == 0
+    return steled(["token", *options, "--insecure", f"--output={file}"])
+
+
+@pytest.fixture
+def stele(node: Guarded, alone: Stele, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Stele:
+    """An administrator's command, whose token was made on the node's host."""
+    file = tmp_path / "admin.token"
+    assert token_on_host(node, file) == 0
     assert file.stat().st_mode & 0o777 == 0o600
     monkeypatch.setenv("STELE_ENDPOINTS", node.url)
     monkeypatch.setenv("STELE_TOKEN_FILE", str(file))
@@ -134,6 +140,16 @@ def test_a_new_token_replaces_only_one_of_its_principal(stele: Stele, tmp_path: 
         0,
         2,
     ]
+
+
+@pytest.mark.parametrize("name", ["absent/a.token", "."])
+def test_no_token_is_made_for_a_file_that_cannot_be_written(
+    stele: Stele, node: Guarded, tmp_path: Path, name: str
+) -> None:
+    before = stele("token", "list").out
+    assert stele("token", "create", "nobody", "-o", tmp_path / name).code == 1
+    assert token_on_host(node, tmp_path / name) == 1
+    assert stele("token", "list").out == before
 
 
 def test_a_command_that_may_not_prove_its_change_makes_none(stele: Stele, tmp_path: Path) -> None:

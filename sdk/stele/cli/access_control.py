@@ -18,7 +18,7 @@ from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.series import OfSeries, hinting_at_series, series_hint
 from stele.client import BlockingClient, NotFound, SteleError
-from stele.common.files import token_in, write_private
+from stele.common.files import check_writable, token_in, write_private
 from stele.period.names import list_name
 from stele.wire.access import GrantInfo, Role
 
@@ -59,6 +59,8 @@ def create_token(
         replaced = None if file is None else token_in(file)
     except FileExistsError as error:
         raise UsageError(f"--output: {error}") from error
+    if file is not None:
+        check_writable(file)
     with connection.open() as client:
         for each in client.tokens() if replaced else ():
             if each.id == replaced and each.principal != principal and not each.revoked:
@@ -67,13 +69,14 @@ def create_token(
                 complain(f"warning: the former token of {file} is not revoked: stele token revoke {each.id}")
         expires_at = datetime.now(UTC) + timedelta(days=days)
         token = client.create_token(principal, expires_at)
+        # At once, because the token would be lost if a later request failed.
+        if file is None:
+            sys.stdout.write(f"{token}\n")
+        else:
+            write_private(file, f"{token}\n".encode())
         complain(f"the token of {principal} expires at {expires_at:%Y-%m-%d %H:%M} UTC")
         if not any(grant.principal == principal for grant in client.grants()):
             complain(f"{principal} has no role yet: stele grant add {principal} reader --ledger LEDGER")
-    if file is None:
-        sys.stdout.write(f"{token}\n")
-    else:
-        write_private(file, f"{token}\n".encode())
 
 
 @token_app.command(name="aws")

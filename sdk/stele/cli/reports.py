@@ -112,9 +112,9 @@ def create_report(
         files[".note"] = sign_note(f"{_SIGNED}\n{hashlib.sha256(text).hexdigest()}\n", key).encode()
         complain(f"signed with {key.verifier_key()}")
     with one_writer(stem):
-        write_together({stem.with_name(stem.name + suffix): content for suffix, content in files.items()})
-        if key is None:
-            stem.with_name(f"{stem.name}.note").unlink(missing_ok=True)  # It signs the replaced report.
+        # A former .note is deleted, because it signs the replaced report.
+        suffixes = (".json", ".html", ".note")
+        write_together({stem.with_name(stem.name + suffix): files.get(suffix) for suffix in suffixes})
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
     if report.importing:
         complain("the ledger's import is unfinished, so its rules do not protect it: see the report")

@@ -27,7 +27,7 @@ from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import check_not_moved, to_approve
 from stele.common.drafts import one_writer
-from stele.common.files import is_special, write_private, write_whole
+from stele.common.files import check_writable, is_special, write_private, write_whole
 from stele.format.deprecation import moved
 from stele.format.wording import plural
 
@@ -242,6 +242,8 @@ def _carry_out(
         return Exit.OK
     if files.result is not None and (is_special(files.result) or not files.result.parent.is_dir()):
         raise UsageError(f"--list-file {files.result} must be a file in a folder that exists")
+    if files.result is not None:
+        check_writable(files.result)
     approvals = [_read(each, PlanApproval.decode) for each in steps.approval]
     earlier = read_list(files.result) if files.result is not None and files.result.exists() else None
     if not _is_confirmed(plan, steps):

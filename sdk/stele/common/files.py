@@ -8,7 +8,7 @@ import gzip
 import os
 import stat
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import BinaryIO
 
@@ -34,15 +34,58 @@ def write_whole(path: Path, content: bytes, *, mode: int = 0o666, owner_of: Path
         file.write(content)
 
 
-def write_together(contents: dict[Path, bytes], *, mode: int = 0o666) -> None:
-    """Write and sync all files, then rename them in order. Call within `one_writer`. Raises OSError."""
-    with contextlib.ExitStack() as stack:
-        for path, content in reversed(contents.items()):
-            file = stack.enter_context(replacing(path, mode=mode))
-            file.write(content)
+def write_together(contents: Mapping[Path, bytes | None], *, mode: int = 0o666) -> None:
+    """Write and sync all files, rename them in order, and then delete those whose content is None.
+
+    After a failure, the former files are put back. Call within `one_writer`. Raises OSError.
+    """
+    written = {path: content for path, content in contents.items() if content is not None}
+    with contextlib.ExitStack() as undo:
+        for path in contents:
+            undo.callback(_put_back, path, _content_and_mode(path))
+        with contextlib.ExitStack() as stack:
+            for path, content in reversed(written.items()):
+                file = stack.enter_context(replacing(path, mode=mode))
+                file.write(content)
+                file.flush()
+                if not is_special(path):
+                    os.fsync(file.fileno())
+        for path in contents.keys() - written.keys():
+            path.unlink(missing_ok=True)
+        undo.pop_all()
+
+
+def _content_and_mode(path: Path) -> tuple[bytes, int] | None:
+    """The content and mode of a regular file; None if there is none that this process may read."""
+    if is_special(path) or not path.is_file() or not os.access(path, os.R_OK):
+        return None
+    return path.read_bytes(), stat.S_IMODE(path.stat().st_mode)
+
+
+def _put_back(path: Path, former: tuple[bytes, int] | None) -> None:
+    if _content_and_mode(path) == former:
+        return
+    if former is None:
+        path.unlink()
+    else:
+        content, mode = former
+        write_whole(path, content, mode=mode)
+
+
+def check_writable(path: Path) -> None:
+    """Raise InputError if `write_whole` would fail. Call it before an act whose result goes to that file."""
+    try:
+        if is_special(path):
+            return
+        if path.is_dir():
+            raise IsADirectoryError(errno.EISDIR, os.strerror(errno.EISDIR))
+        with draft_file(path.parent, 0o600) as (_, file):
+            file.write(b"\n")  # A full disk may still have room for an empty file.
             file.flush()
-            if not is_special(path):
-                os.fsync(file.fileno())
+        if not IS_UNIX and path.exists():
+            retry_in_use(os.replace, path, path)  # Windows refuses this too if the file is open elsewhere.
+    except OSError as error:
+        raise InputError(f"cannot write {path}: {error.strerror or error}") from error
 
 
 @contextlib.contextmanager

@@ -70,12 +70,18 @@ def _lock_with_sqlite(path: Path, stack: ExitStack) -> None:
 
 def retry_in_use(call: Callable[..., T], *arguments: object) -> T:
     """Run `call`, retrying on the PermissionError that Windows raises for a file in use elsewhere."""
-    for _ in range(0 if IS_UNIX else _IN_USE_ATTEMPTS_MAX):
+    if IS_UNIX:
+        return call(*arguments)
+    for _ in range(_IN_USE_ATTEMPTS_MAX):
         try:
             return call(*arguments)
         except PermissionError:
             time.sleep(_IN_USE_PAUSE_S)
-    return call(*arguments)
+    try:
+        return call(*arguments)
+    except PermissionError as error:
+        error.strerror = f"{error.strerror} (another program may have the file open)"
+        raise
 
 
 def limit_memory(size_bytes: int, *, data_only: bool = False) -> None:
