@@ -13,6 +13,7 @@ import dataclasses
 import enum
 import math
 import operator
+import re
 from collections import UserString
 from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
@@ -28,6 +29,8 @@ import msgspec
 from stele.client.callers import warn_caller
 from stele.client.errors import Invalid
 from stele.client.limits import DOCUMENT_DEPTH_MAX
+from stele.common.observer import log_warning
+from stele.wire.results import Result
 
 _encoder = msgspec.json.Encoder()
 
@@ -37,6 +40,11 @@ _WRITTEN = _PLAIN | {dict, list, tuple}
 _WRITTEN_OR_DECIMAL = _WRITTEN | {Decimal}
 _KEYS_AS_TEXT = frozenset({date, UUID})
 _MODULES_OF_TEXTS = frozenset({"ipaddress", "pathlib", "pathlib._local", "pydantic.networks", "zoneinfo"})
+
+_is_whole_document = re.compile(
+    r"((writes\[\d+\]\.)?operations\[\d+\]\.)?(data|set)|parameters\[\d+\]"
+).fullmatch
+"""Whether a path in a request leads to a document, and not to a field within one."""
 
 
 def encode_json(value: Any, name: str = "") -> bytes:
@@ -173,7 +181,7 @@ def _is_plain(value: Any) -> bool:
     level = parents
     if type(value) is dict:
         level = get_referents(value)
-    elif isinstance(value, msgspec.Struct):
+    elif isinstance(value, msgspec.Struct) and not isinstance(value, Result):
         level = msgspec.structs.astuple(value)
     for _ in range(DOCUMENT_DEPTH_MAX):
         kinds = {*map(type, level)}
@@ -198,10 +206,13 @@ def _has_decimal_key(members: Sequence[Any]) -> bool:
 
 
 def _opened(level: Sequence[Any]) -> list[Any]:
-    """Return the values of `level`, with each msgspec struct replaced by its field values."""
+    """Return the values of `level`, with each msgspec struct replaced by its field values.
+
+    The client's own results stay closed, so that they are not plain, and `_container` sees them.
+    """
     opened: list[Any] = []
     for member in level:
-        if isinstance(member, msgspec.Struct):
+        if isinstance(member, msgspec.Struct) and not isinstance(member, Result):
             opened += msgspec.structs.astuple(member)
         else:
             opened.append(member)
@@ -271,6 +282,11 @@ def _plain(value: Any, path: str) -> Any:
 
 
 def _container(value: Any, path: str) -> Any:
+    if isinstance(value, Result) and hasattr(value, "data") and _is_whole_document(path):
+        log_warning(
+            f"{_article(type(value).__name__)} is written whole, with its metadata: to write only its "
+            "content, pass `.data`"
+        )
     if isinstance(value, msgspec.Struct):
         changed = copy(value)  # `replace` would run `__post_init__` again.
         for name in value.__struct_fields__:

@@ -29,6 +29,8 @@ def time_text(moment: datetime | str) -> str:
         if moment.tzinfo is None:
             raise Invalid("as_of needs a time zone")
         moment = moment.astimezone(UTC).isoformat()
+    if not isinstance(moment, str):
+        raise Invalid(f"a time is a datetime with a time zone, or its text, not {type(moment).__name__}")
     try:
         return format_time(parse_time(moment))
     except InvalidTime as error:

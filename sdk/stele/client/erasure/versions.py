@@ -13,6 +13,7 @@ from stele.client.encoding import encode_json
 from stele.client.errors import (
     Conflict,
     Forbidden,
+    Invalid,
     NotFound,
     OutcomeUnknown,
     SteleError,
@@ -67,6 +68,8 @@ class Erasures:
         VerificationFailed.
         """
         key = key_text(key)
+        if not isinstance(key, str):
+            raise Invalid(f"a document's key is a str or a UUID, not {type(key).__name__}")
         wanted = versions if isinstance(versions, str) else list(versions)
         repeat_key = idempotency_key_of(idempotency_key)
         is_verified = self._session.should_verify(verify)
