@@ -116,7 +116,8 @@ def digits_of(
     number = with_point(text, None if decimal_mark == "unknown" else decimal_mark)
     if is_numeral(number) is None:
         raise ValueError(
-            f"is not a number such as -1234{',' if decimal_mark == ',' else '.'}5; see --decimal and --null"
+            f"is not a number such as -1234{',' if decimal_mark == ',' else '.'}5; see --decimal and --null, "
+            "which are also fields of Python's LoadOptions"
         )
     return Decimal(number)
 

@@ -84,8 +84,12 @@ _INSTEAD_OF_TYPE = {
 _INSTEAD_OF_CONSTRAINT = {
     "UNIQUE": "UNIQUE is not part of a declaration: write CREATE UNIQUE INDEX ON t (field)",
     **_each("KEY INDEX", "an index is not part of a declaration: write CREATE INDEX ON t (field)"),
-    "DEFAULT": "there is no DEFAULT: write the value in each document, or read COALESCE(field, value)",
-    **_each("GENERATED AUTO_INCREMENT AUTOINCREMENT IDENTITY", f"{_GENERATED}: write them in each document"),
+    "DEFAULT": "there is no DEFAULT: write the value in each document, or read COALESCE(field, value). "
+    "PostgreSQL's dialect has defaults (\\dialect postgres)",
+    **_each(
+        "GENERATED AUTO_INCREMENT AUTOINCREMENT IDENTITY",
+        f"{_GENERATED}: write them in each document. PostgreSQL's dialect has SERIAL (\\dialect postgres)",
+    ),
     "COLLATE": "there is no COLLATE: texts compare by code point",
 }
 
