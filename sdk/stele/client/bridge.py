@@ -318,17 +318,22 @@ def blocking_with_cleanup(
     @wraps(method)
     def call(self: Bridged, /, *args: P.args, **kwargs: P.kwargs) -> T:
         ended = threading.Event()
+        # An interrupt within `start` loses the future, so the work waits until the caller can cancel it.
+        may_begin: Future[None] = Future()
 
         async def work() -> T:
             try:
+                await asyncio.wrap_future(may_begin)
                 return await method(self._inner, *args, **kwargs)
             finally:
                 ended.set()
 
         future = self._loop.start(work())
         try:
+            may_begin.set_result(None)
             return self._loop.wait(future)
         finally:
+            future.cancel()
             ended.wait(CLOSE_TIMEOUT_S)
 
     return call
