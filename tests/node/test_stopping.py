@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import http.client
+import json
 import os
 import socket
 import ssl
@@ -10,6 +11,8 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -27,6 +30,14 @@ from tests.ports import free_port
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
+
+
+def tls_of(folder: Path) -> tuple[dict[str, Path], ssl.SSLContext]:
+    """The settings of a node with TLS, and its clients' context."""
+    certificates.create(folder, "stele", ("n0",), days=1)
+    files = credential_files(folder, "n0")
+    settings = {"http_certificate_file": files.certificate, "http_key_file": files.key}
+    return settings, ssl.create_default_context(cafile=files.authority)
 
 
 def test_commits_on_their_way_are_answered_before_the_end(tmp_path: Path) -> None:
@@ -62,12 +73,7 @@ def test_commits_on_their_way_are_answered_before_the_end(tmp_path: Path) -> Non
 
 @pytest.mark.parametrize("encrypted", [False, True])
 def test_clients_that_reconnect_until_the_end_lose_no_request(tmp_path: Path, encrypted: bool) -> None:
-    settings, tls = {}, None
-    if encrypted:
-        certificates.create(tmp_path, "stele", ("n0",), days=1)
-        files = credential_files(tmp_path, "n0")
-        settings = {"http_certificate_file": files.certificate, "http_key_file": files.key}
-        tls = ssl.create_default_context(cafile=files.authority)
+    settings, tls = tls_of(tmp_path) if encrypted else ({}, None)
     node = ServedNode(tmp_path, settings, tls=tls).start()
     node.ledger("books")
     statuses: list[int] = []
@@ -94,6 +100,42 @@ def test_clients_that_reconnect_until_the_end_lose_no_request(tmp_path: Path, en
         writer.join()
     assert failed == []
     assert set(statuses) <= {200, 201}
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_a_stop_under_load_answers_every_write_on_kept_connections(tmp_path: Path, encrypted: bool) -> None:
+    settings, tls = tls_of(tmp_path) if encrypted else ({}, None)
+    node = ServedNode(tmp_path, settings, tls=tls).start()
+    path = f"/v1/ledgers/{node.ledger('books')}/tables/cars/documents"
+    written: list[str] = []
+    stopped = threading.Event()
+
+    def write(client: int) -> None:
+        body = b'{"a":"%b"}' % (b"a" * 20_000 * client)
+        connect = partial(http.client.HTTPSConnection, context=tls) if tls else http.client.HTTPConnection
+        with closing(connect("127.0.0.1", node.port, timeout=60)) as connection:
+            for number in range(10_000):
+                if stopped.is_set():
+                    break
+                connection.request("PUT", f"{path}/{client}-{number}", body)
+                answer = connection.getresponse()
+                assert answer.status == 201, answer.read()
+                written.append(json.loads(answer.read())["key"])
+                if answer.will_close:
+                    return
+        pytest.fail("no answer announced the end of the connection")
+
+    with ThreadPoolExecutor(12) as threads:
+        clients = [threads.submit(write, client) for client in range(12)]
+        try:
+            eventually(lambda: sum(key.endswith("-0") for key in written.copy()) == 12, "all clients write")
+            node.stop()
+            for each in clients:
+                each.result(60)
+        finally:
+            stopped.set()
+    with ServedNode(tmp_path) as again:
+        assert {again.ask("HEAD", f"{path}/{key}").status for key in written} == {200}
 
 
 def test_kept_connections_get_a_last_answer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
 import msgspec
-from aiohttp import ClientPayloadError, hdrs
+from aiohttp import ClientPayloadError, HttpVersion11, hdrs
 from aiohttp.http_exceptions import HttpProcessingError
 
 from node import limits
@@ -18,6 +18,7 @@ from node.api.edge.canonicalizer import Canonicalizer
 from node.api.edge.connection import check_client
 from node.api.edge.long_numbers import Declared, tables_named
 from node.api.edge.parameters import field_problem
+from node.api.edge.request import first_sentence
 from node.api.edge.route import Call
 from node.problems import Problem
 from stele.format.canonical import NUMBER_ERRORS
@@ -261,9 +262,10 @@ class Bodies:
 async def accept_body(call: Call) -> None:
     """Answer `Expect: 100-continue`, so that the client sends the body.
 
-    See RFC 9110, section 10.1.1.
+    HTTP/1.0 has no interim responses, so the header is ignored there (RFC 9110, section 10.1.1).
     """
-    if call.request.headers.get("Expect", "").lower() == "100-continue":
+    is_expected = call.request.headers.get("Expect", "").lower() == "100-continue"
+    if is_expected and call.request.message.version >= HttpVersion11:
         await call.request.full.writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
         # The interim response does not count as output of the final one.
         call.request.full.writer.output_size = 0
@@ -293,7 +295,7 @@ def broken_off(error: Exception, *, streamed: bool = False) -> Problem:
 
     If the body was `streamed`, a part of it may have been committed already.
     """
-    reason = (error.message if isinstance(error, HttpProcessingError) else str(error)).rstrip(".")
+    reason = (first_sentence(error) if isinstance(error, HttpProcessingError) else str(error)).rstrip(".")
     done = "lines before that may have been committed" if streamed else "nothing was written"
     return Problem("incomplete-body", f"the body broke off ({reason}); {done}")
 

@@ -10,23 +10,14 @@ from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from typing import Any, cast
 
-import structlog
-from aiohttp import StreamReader, web
-from aiohttp.http_exceptions import HttpProcessingError
-
-from node import limits
-from node.api.edge.problems import SERVER, problem_response
-from node.api.edge.request import RequestLoop
+from node.api.edge.request import RequestLoop, Server
 from node.api.edge.route import Call
-from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 from node.problems import Problem
 from node.upkeep.open_files import connections_max
 
 UNREAD_TIMEOUT_S = 30.0
 """A client that reads nothing of its buffered answers for this long is disconnected."""
-
-_log = structlog.get_logger("node.http")
 
 KERNEL_UNSENT_SIZE_BYTES = 128 << 10
 """Bytes of answers that the kernel buffers for a connection besides those in transit (TCP_NOTSENT_LOWAT)."""
@@ -47,7 +38,7 @@ _RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 
 
 class Connection(RequestLoop):
-    """An aiohttp connection with deadlines, and problem+json for invalid HTTP.
+    """A client's connection, with deadlines.
 
     A connection without a complete request head within KEEPALIVE_TIMEOUT_S is closed. If the client reads
     nothing of its answers for `unread_timeout_s`, the connection is reset. Half-closed connections still get
@@ -57,7 +48,6 @@ class Connection(RequestLoop):
     __slots__ = (
         "_is_aborted",
         "_lost",
-        "_made_s",
         "_poll",
         "_socket_transport",
         "_unread",
@@ -72,8 +62,8 @@ class Connection(RequestLoop):
         "unread_timeout_s",
     )
 
-    def __init__(self, manager: web.Server, *, unread: UnreadAnswers, **options: Any) -> None:
-        super().__init__(manager, keepalive_timeout=limits.KEEPALIVE_TIMEOUT_S, **options)
+    def __init__(self, server: Server, unread: UnreadAnswers) -> None:
+        super().__init__(server)
         self._unread = unread
         self._unread_timer: asyncio.TimerHandle | None = None
         self._unread_size_bytes = 0
@@ -98,14 +88,13 @@ class Connection(RequestLoop):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # The base class sets `transport` to None in force_close, while the last answers are still being sent.
         self._socket_transport = cast(asyncio.Transport, transport)
-        # By default, the kernel buffers megabytes for a client that does not read, which hides its lack of
-        # progress.
-        with suppress(OSError):  # Not every kernel has this option.
-            transport.get_extra_info("socket").setsockopt(
-                socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, KERNEL_UNSENT_SIZE_BYTES
-            )
+        accepted = transport.get_extra_info("socket")
+        with suppress(OSError):  # Not every kernel has the second option.
+            accepted.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            # By default, the kernel buffers megabytes for a client that does not read, which hides its lack
+            # of progress.
+            accepted.setsockopt(socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, KERNEL_UNSENT_SIZE_BYTES)
         super().connection_made(transport)
-        self._made_s = self._loop.time()
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._lost = True
@@ -129,22 +118,12 @@ class Connection(RequestLoop):
         super().resume_writing()
 
     @property
-    def is_answering(self) -> bool:
-        """Whether a request is being handled or answered."""
-        return self._request_in_progress
-
-    @property
     def is_idle(self) -> bool:
         """Whether no request is being received, handled or answered.
 
         An incomplete request head does not count as a request.
         """
-        return (
-            self._waiter is not None
-            and not self._waiter.done()
-            and not self._force_close
-            and not self._unsent_size_bytes()
-        )
+        return self._waiter is not None and not self._waiter.done() and not self._unsent_size_bytes()
 
     def waited_for_client_s(self, now_s: float) -> float:
         """The age of the current request if it is blocked on the client; otherwise 0.
@@ -153,7 +132,7 @@ class Connection(RequestLoop):
         """
         is_ending = not self.is_answering and not self.is_idle
         is_waiting = (
-            is_ending or not self._newest_body.is_eof() or self._force_close or self._unsent_size_bytes()
+            is_ending or not self._newest_body.is_eof() or not self.connected or self._unsent_size_bytes()
         )
         return now_s - self._newest_head_s if is_waiting and not self._is_aborted else 0.0
 
@@ -162,13 +141,6 @@ class Connection(RequestLoop):
         """The client's address; empty once the socket is closed."""
         address = self._socket_transport.get_extra_info("peername")
         return address[0] if address else ""
-
-    @property
-    def idle_since_s(self) -> float:
-        """When an idle connection was made, or had its last answer."""
-        if self._request_count == 0:
-            return self._made_s
-        return self._next_keepalive_close_time - self._keepalive_timeout
 
     def idle_order(self) -> tuple[bool, float]:
         """Sort key of idle connections: unused ones first, then the longest idle."""
@@ -252,7 +224,7 @@ class Connection(RequestLoop):
         self._stop_watching()
         self._unread_size_bytes = self._unsent_size_bytes()
         if self._unread_size_bytes:
-            self._unread_timer = self._loop.call_later(self.unread_timeout_s, self._end_if_unread)
+            self._unread_timer = self.loop.call_later(self.unread_timeout_s, self._end_if_unread)
             self._unread.hold(self, self._unread_size_bytes + self.relayed_size_bytes)
 
     def _stop_watching(self) -> None:
@@ -267,26 +239,14 @@ class Connection(RequestLoop):
         else:
             self._unread.abort(self)
 
-    def pause_reading(self) -> None:
-        self._was_paused = True
-        super().pause_reading()
-
-    def resume_reading(self, resume_parser: bool = True) -> None:
-        """Skip the call unless reading was paused.
-
-        aiohttp calls this twice for each body, and each call runs the parser again.
-        """
-        if self._was_paused:
-            super().resume_reading(resume_parser)
-
-    def eof_received(self) -> bool:  # type: ignore[override]
+    def eof_received(self) -> bool:
         """Handle a half-closed connection (RFC 9112, section 9.6).
 
         Complete requests are answered, and an incomplete body gets a problem; then the connection is closed.
-        aiohttp would close it at once. Returning True keeps it open, which TLS does not allow.
+        Returning True keeps it open, which TLS does not allow.
         """
         self._client_left()
-        if self._socket_transport.get_extra_info("sslcontext") is not None:
+        if self.ssl_context is not None:
             return False
         if self._request_count == 0 or (self._waiter is not None and not self._messages):
             return False
@@ -298,42 +258,12 @@ class Connection(RequestLoop):
             return
         if self._messages or (self._waiter is None and self._handled_body is None):
             # A request is queued, about to be handled, or being answered.
-            self._loop.call_later(HALF_CLOSED_POLL_S, self._finish_after_eof)
+            self.loop.call_later(HALF_CLOSED_POLL_S, self._finish_after_eof)
         elif self._handled_body is None:
             self.force_close()
         else:
-            self._end_body(self._handled_body)
+            self._end_input(self._handled_body)
             self.close()
-
-    def _end_body(self, body: StreamReader) -> None:
-        """Signal the end of the input to the reader of an incomplete body."""
-        if body.is_eof() or self._parser is None:
-            return
-        try:
-            self._parser.feed_eof()
-        except HttpProcessingError as error:
-            body.set_exception(error)
-            body.feed_eof()
-
-    def handle_error(
-        self,
-        request: web.BaseRequest,
-        status: int = 500,
-        exc: BaseException | None = None,
-        message: str | None = None,
-    ) -> web.StreamResponse:
-        if request.writer.output_size > 0:
-            drop_tracebacks(exc)
-            raise ConnectionResetError("the response was aborted")
-        if isinstance(exc, HttpProcessingError) or status == 400:
-            problem = Problem("bad-request", _first_sentence(message or str(exc)))
-        else:
-            _log.error("a connection failed", exc_info=exc)
-            problem = Problem("internal-error", "the server failed")
-        response = problem_response(problem, "")
-        response.headers["Server"] = SERVER
-        response.force_close()
-        return response
 
 
 def check_client(call: Call) -> None:
@@ -379,7 +309,3 @@ async def unless_client_leaves(call: Call) -> AsyncIterator[None]:
             raise
         detail = "the client closed the connection before the answer was complete"
         raise Problem("client-gone", detail) from None
-
-
-def _first_sentence(message: str) -> str:
-    return message.strip().split("\n", 1)[0].rstrip(":") or "not HTTP"

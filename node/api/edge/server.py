@@ -54,12 +54,7 @@ from storage.store import Store
 SLOW_CLIENT_S = 1.0
 """A connection is slow if it still waits for its client this long after its request began."""
 
-READ_BUFFER_SIZE_BYTES = 64 << 10
-"""Bytes that aiohttp buffers of a connection ahead of the handler. It pauses the socket at twice this."""
-
 REQUEST_ID_LENGTH_MAX = 64
-LINGERING_TIMEOUT_S = 3.0
-"""How long the rest of a refused body is read and discarded, so that its sender receives the answer."""
 
 CONNECTIONS_PER_COLLECTION = 64
 """Run the garbage collector each time this many connections were lost.
@@ -322,13 +317,13 @@ def _check_request(call: Call, query: str) -> None:
 RequestHandler = Callable[[Request], Awaitable[Response]]
 
 CANCEL_TIMEOUT_S = 1.0
-"""How long a cancelled request may take to end."""
+"""How long a request may take to end when its connection shuts down, and again once it is cancelled."""
 
 _POLL_S = 0.02
 
 
 class HttpServer(web.Server):
-    """aiohttp's low-level server, without its application layer and router.
+    """Creates and tracks the connections. It is a `web.Server` only so that aiohttp's runner can stop it.
 
     It lives as long as the process. `answer` handles the requests, and is replaced while the node opens its
     store, so that clients keep their connections.
@@ -342,33 +337,28 @@ class HttpServer(web.Server):
         self.last_request_s = -math.inf
         self._closed_connections = 0
         self._unread = UnreadAnswers()
-        super().__init__(
-            cast(Any, None),  # Connections call `answer` (request.py).
-            access_log=None,
-            max_line_size=limits.REQUEST_LINE_SIZE_BYTES_MAX,
-            max_field_size=limits.HEADER_SIZE_BYTES_MAX,
-            lingering_time=LINGERING_TIMEOUT_S,
-            read_bufsize=READ_BUFFER_SIZE_BYTES,
-            # aiohttp accepts a truncated compressed body as complete, so compressed bodies are refused
-            # (bodies.py).
-            auto_decompress=False,
-        )
+        self._event_loop = asyncio.get_running_loop()
+        self._open: dict[Connection, None] = {}
+        """The connections that are open or still handle a request, the oldest first."""
+
+        super().__init__(cast(Any, None))  # Connections call `answer` (request.py).
 
     def count_in(self, metrics: Metrics) -> None:
         """Report the bytes of unread responses, and the slow clients that are disconnected, in `metrics`."""
         self._unread.on_abort = metrics.slow_readers.inc
         metrics.unread_answers.set_function(lambda: self._unread.size_bytes)
 
-    def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        super().connection_made(handler, transport)
-        if len(self._connections) <= cast(Connection, handler).connections_max:
+    def admit(self, connection: Connection, transport: asyncio.Transport) -> None:
+        """Track a new connection. Beyond the limit, close an idle or slow connection, or else the new one."""
+        self._open[connection] = None
+        if len(self._open) <= connection.connections_max:
             return
         # Each connection may hold a read buffer before any handler runs, so their number is bounded.
         idle = [each for each in self._open if each.is_idle]
-        now_s = self._loop.time()
+        now_s = self._event_loop.time()
         slow = [each for each in self._open if each.waited_for_client_s(now_s) > SLOW_CLIENT_S]
         # If slow clients held most connections, all others would evict each other.
-        if slow and (not idle or len(slow) > len(self._connections) // 2):
+        if slow and (not idle or len(slow) > len(self._open) // 2):
             hosts = Counter(each.client_host for each in slow)
             max(slow, key=lambda each: (hosts[each.client_host], each.waited_for_client_s(now_s))).abort()
         elif idle:
@@ -376,23 +366,22 @@ class HttpServer(web.Server):
         else:
             transport.abort()
 
-    def connection_lost(self, handler: web.RequestHandler, exc: BaseException | None = None) -> None:
-        super().connection_lost(handler, exc)
-        connection = cast(Connection, handler)
+    def release(self, connection: Connection) -> None:
+        """Stop tracking a lost connection once its handler has ended."""
+        if connection.task is None:
+            self._open.pop(connection, None)
+        else:
+            connection.task.add_done_callback(lambda _: self._open.pop(connection, None))
         if not connection.is_answering and connection.received_size_bytes <= _SMALL_INPUT_SIZE_BYTES:
             return
         # A broken request or a refused body leaves the connection's buffers in reference cycles. Python
         # collects cycles by the number of objects, not by their size.
         self._closed_connections += 1
         if self._closed_connections % CONNECTIONS_PER_COLLECTION == 0:
-            self._loop.call_soon(gc.collect)
+            self._event_loop.call_soon(gc.collect)
 
-    def __call__(self) -> web.RequestHandler:
-        return Connection(self, unread=self._unread, loop=self._loop, **self._kwargs)
-
-    @property
-    def _open(self) -> list[Connection]:
-        return cast("list[Connection]", self.connections)
+    def __call__(self) -> Connection:  # type: ignore[override]
+        return Connection(self, self._unread)
 
     # Stopping.
 
@@ -403,7 +392,7 @@ class HttpServer(web.Server):
         requests still arrive after `timeout_s`.
         """
         self.is_draining = True
-        clock = self._loop.time
+        clock = self._event_loop.time
         deadline_s = clock() + timeout_s
         while (quiet_s := self.last_request_s + DRAIN_QUIET_S) > clock():
             if clock() >= deadline_s:
@@ -417,21 +406,30 @@ class HttpServer(web.Server):
         Call it when no more connections are accepted. Returns after SHUTDOWN_REQUESTS_TIMEOUT_S at the
         latest.
         """
-        clock = self._loop.time
+        clock = self._event_loop.time
         deadline_s = clock() + limits.SHUTDOWN_REQUESTS_TIMEOUT_S
         await asyncio.sleep(_POLL_S)  # Until the last accepted connections are listed.
-        while self._connections and clock() < deadline_s:
-            for each in self._open:
+        while self._open and clock() < deadline_s:
+            for each in list(self._open):
                 if each.is_idle and each.idle_since_s + DRAIN_QUIET_S <= clock() and not each.has_input:
                     each.force_close()
             await asyncio.sleep(_POLL_S)
 
     async def end_requests(self) -> None:
         """Wait for the requests in progress, and cancel those that take over SHUTDOWN_REQUESTS_TIMEOUT_S."""
-        deadline_s = self._loop.time() + limits.SHUTDOWN_REQUESTS_TIMEOUT_S
-        busy = self._open
+        deadline_s = self._event_loop.time() + limits.SHUTDOWN_REQUESTS_TIMEOUT_S
+        busy = list(self._open)
         while busy := [each for each in busy if each.is_answering]:
-            if self._loop.time() >= deadline_s:
+            if self._event_loop.time() >= deadline_s:
                 await asyncio.gather(*(each.shutdown(CANCEL_TIMEOUT_S) for each in busy))
                 return
             await asyncio.sleep(_POLL_S)
+
+    def pre_shutdown(self) -> None:
+        """Close each connection after its current response. aiohttp's runner calls this, then `shutdown`."""
+        for each in self._open:
+            each.close()
+
+    async def shutdown(self, timeout: float | None = None) -> None:
+        """Close all connections, and cancel the requests that take over `timeout` seconds."""
+        await asyncio.gather(*(each.shutdown(timeout) for each in self._open))

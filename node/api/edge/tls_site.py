@@ -34,6 +34,7 @@ class TlsSite(web.BaseSite):
 
     def __init__(self, runner: web.ServerRunner, listener: socket.socket, tls: HttpTls) -> None:
         super().__init__(runner)
+        self._http = cast(web.Server, runner.server)
         self._tls = tls
         self._listener = listener
         self._accepting: asyncio.Task[None]
@@ -81,7 +82,7 @@ class TlsSite(web.BaseSite):
     async def _handshake(self, accepted: socket.socket) -> None:
         try:
             await asyncio.get_running_loop().connect_accepted_socket(
-                cast(web.Server, self._runner.server),
+                self._http,
                 accepted,
                 ssl=self._tls.server_context(),
                 ssl_handshake_timeout=HANDSHAKE_TIMEOUT_S,

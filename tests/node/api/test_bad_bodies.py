@@ -15,9 +15,9 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from node.api.edge.bodies import Bodies
+from node.api.edge.bodies import BODY_TIMEOUT_S, Bodies
 from node.api.edge.canonicalizer import Canonicalizer
-from node.api.edge.server import READ_BUFFER_SIZE_BYTES
+from node.api.edge.heads import READ_BUFFER_SIZE_BYTES
 from tests.node.served import ServedNode, answer_of
 
 LIMIT = 1 << 20
@@ -62,6 +62,33 @@ def test_expect_100_continue_is_answered(node: ServedNode, ledger: str) -> None:
         assert connection.recv(4096) == b"HTTP/1.1 100 Continue\r\n\r\n"
         connection.sendall(b'{"n":1}')
         assert connection.recv(4096).startswith(b"HTTP/1.1 201 Created\r\n")
+
+
+@pytest.mark.parametrize("path", ["tables/cars/documents/there", "bulk?table=cars"])
+def test_expect_100_continue_is_ignored_in_http_1_0(node: ServedNode, ledger: str, path: str) -> None:
+    head = f"{'POST' if '?' in path else 'PUT'} /v1/ledgers/{ledger}/{path} HTTP/1.0\r\nHost: x\r\n"
+    with socket.create_connection(("127.0.0.1", node.port), timeout=60) as connection:
+        connection.sendall(f"{head}Content-Length: 11\r\nExpect: 100-continue\r\n\r\n".encode())
+        node.until_handling(1)
+        connection.sendall(b'{"data":{}}')
+        assert connection.recv(4096).startswith(b"HTTP/1.0 20")
+
+
+@pytest.mark.parametrize(
+    "broken", [b"1\r\n{}\r\n0\r\n\r\n", b"zz\r\n", b"2\r\n{}\r\n0\r\nno trailer\r\n\r\n"]
+)
+@pytest.mark.parametrize("target", ["PUT {}/tables/cars/documents/there", "POST {}/bulk?table=cars"])
+def test_a_chunk_that_breaks_after_the_head_gets_one_answer_at_once(
+    node: ServedNode, unwritten: str, target: str, broken: bytes
+) -> None:
+    head = f"{target.format(f'/v1/ledgers/{unwritten}')} HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked"
+    with socket.create_connection(("127.0.0.1", node.port), timeout=BODY_TIMEOUT_S / 2) as connection:
+        connection.sendall(f"{head}\r\n\r\n".encode())
+        node.until_handling(1)
+        connection.sendall(broken)
+        received = b"".join(iter(lambda: connection.recv(4_096), b""))
+    assert received.count(b"HTTP/1.") == 1
+    assert b"urn:stele:problem:incomplete-body" in received
 
 
 def hangs_up(connection: socket.socket) -> bool:

@@ -10,7 +10,6 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
-from aiohttp import web
 
 from node.api.edge.connection import Connection
 from node.api.edge.unread import UnreadAnswers
@@ -53,8 +52,7 @@ def test_failed_commits_of_clients_that_left_are_not_logged(
 async def test_a_client_has_gone_when_its_transport_has_no_socket_any_more() -> None:
     """As with TLS, before the event loop reports the loss of the connection."""
     transport = Mock(asyncio.Transport)
-    loop = asyncio.get_running_loop()
-    connection = Connection(web.Server(Mock()), unread=UnreadAnswers(), loop=loop)
+    connection = Connection(Mock(), UnreadAnswers())
     connection.connection_made(transport)
     transport.get_extra_info.return_value = None
     assert connection.client_has_closed()

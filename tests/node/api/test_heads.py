@@ -2,14 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 import tracemalloc
 from contextlib import suppress
+from unittest.mock import Mock
 
+import aiohttp
 import pytest
+from packaging.version import Version
 
+from node.api.edge.heads import PARSED_REQUESTS_MAX, BoundedHeads
 from tests.node.served import ServedNode
 
+AIOHTTP = Version(aiohttp.__version__)
 LIVE = b"GET /livez HTTP/1.1\r\nHost: x\r\n"
 CLOSE = LIVE + b"Connection: close\r\n\r\n"
 
@@ -54,6 +60,22 @@ def test_pipelined_requests_within_the_limit_are_all_answered(node: ServedNode, 
     assert received.count(b"HTTP/1.1 20") == 25
 
 
+def test_more_pipelined_requests_than_the_parser_queues_are_all_answered(node: ServedNode) -> None:
+    assert answers(node, (LIVE + b"\r\n") * 600 + CLOSE).count(b" 200 OK") == 601
+
+
+@pytest.mark.skipif(Version("3.14.1") > AIOHTTP, reason="this aiohttp's parser has no such limit")
+async def test_the_parser_stops_amid_many_small_requests() -> None:
+    connection, transport = BoundedHeads(), Mock(asyncio.Transport, **{"is_closing.return_value": False})
+    connection.connection_made(transport)
+    connection.data_received((LIVE + b"\r\n") * 200)
+    transport.pause_reading.assert_called()
+    for _ in range(200):
+        assert len(connection._messages) <= PARSED_REQUESTS_MAX
+        connection._take_request()
+    transport.resume_reading.assert_called_once()
+
+
 @pytest.mark.parametrize("waiting", range(4))
 @pytest.mark.parametrize(
     "last",
@@ -94,6 +116,7 @@ def test_a_declined_upgrade_is_answered_and_ends_the_connection(
 ) -> None:
     put = b"PUT /v1/ledgers/%b/tables/cars/documents/a HTTP/1.1\r\nHost: x\r\n" % ledger.encode()
     received = answers(node, put + b"Connection: Upgrade\r\nUpgrade: %b\r\n" % protocol + rest + CLOSE)
-    assert received.startswith(b"HTTP/1.1 201")
+    is_body_dropped = protocol == b"websocket" and Version("3.14.2") > AIOHTTP  # A bug of its parser.
+    assert received.startswith(b"HTTP/1.1 400" if is_body_dropped else b"HTTP/1.1 201")
     assert b"Connection: close" in received
     assert received.count(b"HTTP/1.1 ") == 1

@@ -6,17 +6,18 @@ import sys
 SCRIPT = """
 import asyncio, socket
 vars(socket).pop("TCP_NOTSENT_LOWAT", None)
-from aiohttp import web
 from node.api.edge.connection import KERNEL_UNSENT_SIZE_BYTES, Connection
 from unittest.mock import Mock
 
 async def main():
     loop = asyncio.get_running_loop()
-    connection = Connection(web.Server(None), unread=Mock(), loop=loop)
+    connection = Connection(Mock(), Mock())
     with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
         accepted, _ = listener.accept()
         await loop.connect_accepted_socket(lambda: connection, accepted)
         assert accepted.getsockopt(socket.IPPROTO_TCP, 25) == KERNEL_UNSENT_SIZE_BYTES
+        assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+        assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
 
 asyncio.run(main())
 """
