@@ -20,6 +20,7 @@ from stele.common.extras import install_advice
 from stele.local.folder import POLL_S, READY, START_TIMEOUT_S, locked, read_identity, socket_path
 from stele.wire.errors import FolderUnusable
 
+_CHECK = "node.api.edge.aiohttp_check"
 _SERVER = "node.local.serve"
 
 
@@ -47,6 +48,7 @@ def _wins_lock(folder: int) -> bool:
 
 def _serve(folder: int, new_ledger: str, convert: bool) -> None:
     try:
+        import_module(_CHECK).check_aiohttp()
         server = import_module(_SERVER)
     except ModuleNotFoundError as error:
         raise FolderUnusable(
