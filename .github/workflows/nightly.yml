@@ -51,3 +51,39 @@ jobs:
           path: |
             var/soak/
             var/soak-*/*/*/node.log
+
+  audit:
+    name: Audit the lock files for Python ${{ matrix.python }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    strategy:
+      fail-fast: false
+      matrix:
+        python: ["3.11", "3.14"] # Some pins depend on the version of Python.
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: ${{ matrix.python }}
+      - uses: actions/setup-node@v5
+        with:
+          node-version: "22"
+      - run: python -m pip install 'pip-audit>=2.10,<3'
+      - run: .ci/audit
+
+  newest-aiohttp:
+    name: Test the newest allowed aiohttp
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # Tests run the code of earlier releases.
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.14"
+      - run: make setup PYTHON=python3.14
+      - run: .ci/other-aiohttp
