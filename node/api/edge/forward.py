@@ -124,6 +124,7 @@ class Forwarder:
         self._session = duplex_session(
             connector=aiohttp.TCPConnector(limit=0, socket_factory=impatient_socket),
             auto_decompress=False,
+            skip_auto_headers=("User-Agent",),  # Some responses depend on the caller's.
             cookie_jar=aiohttp.DummyCookieJar(),
             # RFC 9112, section 9.3.1 lets aiohttp resend a PUT, but here that would be a second revision.
             middlewares=(sent_once,),

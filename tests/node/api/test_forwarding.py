@@ -151,6 +151,13 @@ def test_a_load_ends_if_its_sender_leaves_just_as_the_leader_responds(
     leader.until_idle()
 
 
+def test_a_follower_adds_no_user_agent_that_changes_the_response(cluster: list[ServedNode]) -> None:
+    leader, follower = leader_and_follower(cluster)
+    path = "/v1/ledgers/books/tables/keyed"
+    assert leader.ask("PUT", path, {"fields": ["id STRING PRIMARY KEY"]}).status == 201
+    assert follower.ask("GET", path).json["declaration"] == leader.ask("GET", path).json["declaration"]
+
+
 def test_any_node_takes_a_query(cluster: list[ServedNode]) -> None:
     leader, _ = leader_and_follower(cluster)
     leader.ask("PUT", "/v1/ledgers/books/tables/cars/documents/queried", {"n": 7})
