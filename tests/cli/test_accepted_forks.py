@@ -162,3 +162,68 @@ def test_an_export_of_a_lost_branch_passes_although_the_saving_clock_is_behind(s
         story.accept()
     story.verify(*story.genuine)
     story.verify(*story.lost)
+
+
+def test_a_checkpoint_of_a_later_branch_counts_for_the_branch_that_shares_it(story):
+    with story.serving("at1"):
+        story.pay(7)
+        story.accept()
+    story.copy("at1", "forger")
+    with story.serving("at1"):
+        story.keep(900)
+    story.copy("at1", "restored")
+    with story.serving("at1"):
+        story.keep(1)
+    with story.serving("restored"):
+        story.pay(2, 3)
+        story.accept("books@2")
+        story.verify()
+    with story.serving("forger"):
+        story.pay(100)
+        forged = story.export("forged")
+    story.verify(*forged, code=6)
+
+
+@pytest.mark.parametrize("has_times", [True, False])
+def test_a_new_export_does_not_pass_as_a_part_of_the_lost_branch(tmp_path, monkeypatch, has_times):
+    if not has_times:  # As after a correction of the ledger's time.
+        fetch = checkpoint_saving.Saver._fetch
+        monkeypatch.setattr(checkpoint_saving.Saver, "_fetch", lambda *a: replace(fetch(*a), sealed_at=None))
+    story = Story(tmp_path)
+    with story.serving():
+        story.create()
+        story.save("books")
+    story.copy("node", "restored")
+    story.copy("node", "forger")
+    with story.serving():
+        story.pay(*range(12))
+        story.save("books")
+    with story.serving("restored"):
+        story.pay(900)
+        story.accept()
+    with story.serving("forger"):
+        story.pay(100, 1, 2, 3, 4)
+        forged = story.export("forged")
+    story.run("verify", *forged, "--checkpoints", story.place, code=6)
+
+
+def test_a_fork_that_continues_one_of_two_simultaneous_checkpoints_is_not_called_forged(tmp_path):
+    story, folders = Story(tmp_path), {}
+    with story.serving():
+        story.create()
+        story.save("books")
+    story.copy("node", "twin")
+    place, other_place = story.place, shutil.copytree(story.place, tmp_path / "other")
+    for amount, (folder, story.place) in enumerate((("node", place), ("twin", other_place))):
+        story.variables["STELE_STATE_DIR"] = tmp_path / f"state-{folder}"
+        with story.serving(folder):
+            story.pay(amount)
+            story.save("books")
+        folders[story.newest().note] = folder
+    CheckpointPlace(place).add(story.newest())
+    for number, saved in enumerate(CheckpointPlace(place).newest("books")):
+        story.place = shutil.copytree(place, tmp_path / f"place-{number}")
+        story.variables["STELE_STATE_DIR"] = tmp_path / f"state-{number}"
+        with story.serving(folders[saved.note]):
+            story.accept()
+            story.run("verify", "books", "--checkpoints", story.place)

@@ -163,8 +163,10 @@ class Comparison:
         """Count a failed checkpoint also against each later branch that is proved to share its blocks."""
         for number, first in sorted(self._firsts.items()):
             history, parent = self._histories[number], self._histories[first.shared_forks]
-            if parent.first_failed is not None and parent.first_failed.checkpoint.size <= first.shared_size:
-                history.first_failed = parent.first_failed
+            failed = parent.first_failed
+            # Simultaneous runs may have saved two roots of one size, of which the branch shares one.
+            if failed is not None and failed.checkpoint.size <= first.shared_size > parent.covered:
+                history.first_failed = failed
             if first.shared_size and history.first_failed is not None:
                 history.last_held = history.last_held or parent.last_held
 
@@ -179,10 +181,9 @@ class Comparison:
         possible = numbers[-1:]
         if self._is_export:
             for number, following in pairwise(numbers):
-                history = self._histories[number]
-                # The saving machine's clock decides only for an export that runs past the checkpoints.
-                is_within = history.later or history.covered == report.size
-                if is_within or report.last_at <= self._firsts[following].saved_at:
+                # The saving machine's clock decides, unless a checkpoint covers the whole export.
+                is_covered = self._histories[number].covered == report.size
+                if is_covered or report.last_at <= self._firsts[following].saved_at:
                     possible.append(number)
         agreeing = [number for number in possible if self._histories[number].first_failed is None]
         return max(
