@@ -60,7 +60,9 @@ def test_a_url_is_refused_without_its_secrets(url, kind):
     assert "SECRET" not in str(refusal.value)
 
 
-@pytest.mark.parametrize("path", ["C:/x", "C://x", "c:\\x", "-", "", "a:b", "12:00/x", "a/s3://b", "/s3://b"])
+@pytest.mark.parametrize(
+    "path", ["C:/x", "C://x", "c:\\x", "-", "", "a:b", "12:00/x", "run-12:00:/x", "a/s3://b", "/s3://b"]
+)
 def test_other_paths_stay_as_they_are(path):
     assert local_path(path) == path
 
@@ -181,9 +183,25 @@ def test_a_ledger_refuses_a_url_for_a_file(ledger):
                 call()
 
 
-@pytest.mark.parametrize(
-    "place", ["s3:/b/x", "S3:/b", "s3:b", "s3//b", "gcs:/b", "gcs://b", "file:/b", "://b"]
-)
+@pytest.mark.parametrize("place", ["azure//b", "s3//b", "run-12:00:/b"])
+def test_a_folder_that_only_resembles_a_store_is_created(place):
+    Repository(place, create=True)
+    assert os.path.isdir(place)
+
+
+def test_a_new_file_may_lie_in_a_folder_whose_name_ends_in_a_colon():
+    os.mkdir("logs:")
+    assert local_path("logs:/new") == os.path.abspath("logs:/new")
+    with pytest.raises(UsageError):
+        local_path("logs://new")
+
+
+def test_a_path_may_hold_bytes():
+    Path("a").touch()
+    assert [*map(local_path, os.scandir(b"."))] == ["./a"]
+
+
+@pytest.mark.parametrize("place", ["s3:/b/x", "S3:/b", "s3:b", "gcs:/b", "gcs://b", "file:/b", "://b"])
 @pytest.mark.parametrize(
     ("call", "error"),
     [

@@ -108,6 +108,21 @@ def test_odd_settings_that_work_are_accepted(alone, monkeypatch, caplog):
     assert SECRET not in caplog.text
 
 
+@pytest.mark.parametrize(
+    "names", [("AWS_ENDPOINT", "AWS_ENDPOINT_URL"), ("AWS_ENDPOINT_URL", "AWS_ENDPOINT")]
+)
+def test_only_the_last_of_two_names_of_a_setting_counts(names, monkeypatch):
+    (unused, used), url = names, os.environ["AWS_ENDPOINT_URL"]
+    monkeypatch.delenv("AWS_ENDPOINT_URL")
+    monkeypatch.setenv(unused, "")
+    monkeypatch.setenv(used, url)
+    assert list(obstore.list(open_store(PLACE))) in ([], [[]])
+    monkeypatch.setenv(unused, url)
+    monkeypatch.setenv(used, "")
+    with pytest.raises(ValueError, match=f"{used} "):
+        open_store(PLACE)
+
+
 def test_an_error_omits_the_password_of_the_endpoint(monkeypatch):
     monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://me:{SECRET}@127.0.0.1:9")
     assert SECRET not in failure_of()

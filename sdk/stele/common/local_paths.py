@@ -13,10 +13,10 @@ from stele.common.errors import UsageError
 
 _logger = logging.getLogger("stele")
 
-_URL = re.compile(r"\s*([A-Za-z][\w+.:-]+:)[/\\]")
+_URL = re.compile(r"\s*([A-Za-z][\w+.-]+:(?:[A-Za-z][\w+.-]*:)*)[/\\]")
 """Matches a URL, also after Path has folded its slashes. A single letter is a drive of Windows."""
 
-_MISTYPED_URL = re.compile(r"(?i)\s*(s3a?|gs|az|azure|adl|abfss?|https?|file)(:|//)")
+_MISTYPED_URL = re.compile(r"(?i)\s*(s3a?|gs|az|azure|adl|abfss?|https?|file):")
 
 Refusal = Callable[[str], Exception]
 
@@ -29,7 +29,7 @@ def local_path(
     A file or folder that already has such a name is accepted, with a warning in the log. Its path is returned
     as an absolute path, so a later check accepts it.
     """
-    text = os.fspath(path)
+    text = os.fsdecode(path)
     if url := _URL.match(text):
         # The rest of a URL may contain a password.
         refusal = f"{url[1]}//… is a URL, not a local file or folder: {advice}"
@@ -43,7 +43,7 @@ def path_unless_url(place: str | os.PathLike[str], error: Refusal = UsageError) 
 
     Raises `error` for a mistyped URL, unless a file or folder has that name.
     """
-    text = os.fspath(place)
+    text = os.fsdecode(place)
     if "://" in text and not os.path.splitdrive(text)[0]:
         return None
     if _URL.match(text) or _MISTYPED_URL.match(text):
@@ -53,7 +53,8 @@ def path_unless_url(place: str | os.PathLike[str], error: Refusal = UsageError) 
 
 
 def _existing(text: str, refusal: Exception) -> str:
-    if not os.path.exists(text):
+    # Without two slashes, the text may name a new file in a folder such as `logs:`.
+    if not os.path.exists(text if "://" in text else PurePath(text).parts[0]):
         raise refusal
     path = os.path.abspath(text)
     _warn_once(path)

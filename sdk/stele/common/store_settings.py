@@ -36,6 +36,12 @@ _OVERRIDDEN_BY = {
     "AWS_ENDPOINT": "AWS_ENDPOINT_URL_S3",
     "AWS_DEFAULT_REGION": "AWS_REGION",
 }
+_ALIASES = {
+    "AWS_ENDPOINT": "AWS_ENDPOINT_URL",
+    "AWS_TOKEN": "AWS_SESSION_TOKEN",
+    "AZURE_ENDPOINT": "AZURE_STORAGE_ENDPOINT",
+}
+"""Other names of a setting. obstore uses the name that comes last in the environment."""
 
 
 def check_settings(service: str) -> None:
@@ -43,11 +49,12 @@ def check_settings(service: str) -> None:
 
     The message names the variable but not its value, which may be a secret.
     """
-    settings = {
-        name: value
-        for name, value in os.environ.items()
+    used = {
+        _ALIASES.get(name, name): name
+        for name in os.environ
         if name.startswith(f"{service}_") and _OVERRIDDEN_BY.get(name, "") not in os.environ
     }
+    settings = {name: os.environ[name] for name in used.values()}
     has_endpoint = any(name in settings for name in _ENDPOINTS)
     for name, value in settings.items():
         # Only Azure's client ignores white space around its endpoint.

@@ -30,9 +30,9 @@ KEEP_REPLACED_S = 600.0
 """How long replaced files stay for running queries, unless something is erased."""
 
 POSITION = "stele.position"
+"""The key in a Delta commit's `commitInfo` that holds the change stream position reached by that commit."""
 VERSIONED = "stele.versioned"
 """The catalogue's URL if its bucket ever had versioning. A copy in another bucket has no old versions."""
-"""The key in a Delta commit's `commitInfo` that holds the change stream position reached by that commit."""
 
 _APPLICATION = "stele"
 _COMMITS_SEARCHED = 100
