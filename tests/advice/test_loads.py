@@ -51,6 +51,25 @@ def test_the_rest_of_a_growing_file_is_loaded(stele, books, monkeypatch, name, f
     assert written(books) == ROWS
 
 
+def test_a_row_that_was_continued_too_late_is_corrected(stele, books, monkeypatch):
+    def grow(records, source):
+        Path("a.csv").write_text("id,n\na,1\nb,23\nc,4\n")
+        check(records, source)
+
+    check = Records._check_ending
+    Path("a.csv").write_text("id,n\na,1\nb,2")
+    with monkeypatch.context() as patch:
+        patch.setattr(Records, "_check_ending", grow)
+        failed = stele("bulk", books.name, "t", "a.csv", "--key", "id")
+    assert failed.code == 1
+    assert "what was loaded stays; repeat" not in failed.err
+    advised("Correct its document, and load the header and the later lines", failed.err)
+    books.put("t", "b", {"id": "b", "n": 23})
+    Path("rest.csv").write_text("id,n\nc,4\n")
+    succeeds(stele("bulk", books.name, "t", "rest.csv", "--key", "id"))
+    assert [each["n"] for each in written(books)] == [1, 2, 23, 4]
+
+
 @pytest.mark.parametrize(
     "wrong", [b'{"data":{"n":1}}\n{"data":{"n"', b'{"data":{"n":1}}\n{"data":2}\n'], ids=["cut", "refused"]
 )

@@ -75,6 +75,13 @@ def test_an_unchanged_file_needs_no_last_line_end(tmp_path, name):
     assert load_growing(path, b"") == (DOCUMENTS, [])
 
 
+@pytest.mark.parametrize("name", ["a.ndjson", "a.json"])
+def test_a_log_that_was_just_rotated_may_gain_its_first_record(tmp_path, name):
+    (path := tmp_path / name).touch()
+    documents, notices = load_growing(path, LOGS[name][0].encode())
+    assert (documents, len(notices)) == ([], 1)
+
+
 @pytest.mark.parametrize("name", LOGS)
 def test_a_file_may_grow_after_its_check(tmp_path, name):
     path, notices = tmp_path / name, []
@@ -128,6 +135,23 @@ def test_a_csv_line_that_is_continued_after_it_was_taken_fails_the_load(tmp_path
         list(lines)
 
 
+def test_an_empty_csv_file_that_grows_is_refused_as_empty(tmp_path):
+    (path := tmp_path / "a.csv").touch()
+    with pytest.raises(InputError, match="is empty"):
+        load_growing(path, b"id\n")
+
+
+@pytest.mark.parametrize("name", LOGS)
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
+def test_a_writer_that_paused_within_a_character_is_not_taken_for_another_encoding(tmp_path, name, encoding):
+    path, text = tmp_path / name, "".join(LOGS[name])
+    path.write_bytes(text[: text.index("𝄞") + 1].encode(encoding)[:-1])
+    with pytest.raises(InputError, match="still writes"):
+        list(Records(path))
+    path.write_bytes(text.encode(encoding))
+    assert load_growing(path, b"")[0] == DOCUMENTS
+
+
 def test_growth_does_not_hide_a_stray_quote(tmp_path):
     path = tmp_path / "a.csv"
     path.write_text('id,t\na,"one\nb,two\nc,three\n')
@@ -178,6 +202,17 @@ def test_a_file_that_grows_and_is_rewritten_is_refused(tmp_path, place, reads):
         with pytest.raises(InputError) as raised:
             [file.read1(50_000) for _ in range(reads)]
     assert type(raised.value) is user_files.FileChanged
+
+
+def test_a_file_that_grows_and_then_shrinks_is_refused(tmp_path):
+    path = tmp_path / "a"
+    path.write_bytes(bytes(100_000))
+    with open_unchanged(str(path), "a") as file:
+        append(path, b"more")
+        file.read1(50_000)
+        os.truncate(path, 100_000)
+        with pytest.raises(user_files.FileChanged):
+            file.read1(50_000)
 
 
 def test_a_busy_file_is_not_compared_on_every_read(tmp_path, monkeypatch):

@@ -22,7 +22,7 @@ from stele.common.errors import InputError
 from stele.format.visible import make_visible
 from stele.format.wording import plural
 from stele.load.options import DEFAULTS, LoadOptions
-from stele.load.records import Records
+from stele.load.records import LastRecordCut, Records
 from stele.query.syntax.declarations import create_table_text
 
 REFUSALS_SHOWN_MAX = 10
@@ -112,7 +112,7 @@ def bulk(
         # Lines may be committed before their acknowledgement arrives.
         is_in_doubt = isinstance(error, SteleError) and error.may_have_happened
         may_have_loaded = started or (is_sent and (is_in_doubt or isinstance(error, InputError)))
-        if isinstance(error, IdempotencyKeyReused):
+        if isinstance(error, IdempotencyKeyReused | LastRecordCut):
             complain("what was loaded stays, and a load with another key writes those records a second time")
         elif may_have_loaded or isinstance(error, KeyboardInterrupt):
             complain(f"what was loaded stays; repeat with {_again(load_key, records)} to load the rest")

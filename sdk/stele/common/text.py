@@ -27,6 +27,10 @@ class NotText(ValueError):
     """Bytes that are not text in the expected encoding. The message names the line."""
 
 
+class CutCharacter(NotText):
+    """A stream ends within a character, so its encoding may be right."""
+
+
 def is_marked(data: bytes) -> bool:
     """Whether a file begins with a byte order mark."""
     return data.startswith(tuple(mark for mark, _ in _MARKS))
@@ -128,6 +132,8 @@ class _Decoder:
             text = decoder.decode(data, final)
         except UnicodeDecodeError as error:
             self._count(error.object[: error.start].decode(self._encoding, "replace"))
+            if final and not data:
+                raise CutCharacter(f"line {self._line} ends within a character") from None
             raise NotText(
                 f"line {self._line}: byte 0x{error.object[error.start]:02x} is not {self._encoding.upper()}"
             ) from None

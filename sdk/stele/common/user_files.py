@@ -31,8 +31,9 @@ class FileChanged(InputError):
 class FileGrown(FileChanged):
     """A file has only gained bytes at its end. A reader of whole records may treat this as the end."""
 
-    def __init__(self, name: str, added_bytes: int) -> None:
+    def __init__(self, name: str, first_size_bytes: int, added_bytes: int) -> None:
         super().__init__(name)
+        self.was_empty = not first_size_bytes
         self.added_bytes = added_bytes
 
 
@@ -76,7 +77,7 @@ class _Unchanged(io.FileIO):
         status = self._status()
         self._compare(status)
         if status.st_size > self._first_size_bytes:
-            raise FileGrown(self._name, status.st_size - self._first_size_bytes)
+            raise FileGrown(self._name, self._first_size_bytes, status.st_size - self._first_size_bytes)
 
     def readinto(self, buffer: Any, /) -> int:
         size_bytes = super().readinto(buffer)

@@ -83,8 +83,8 @@ def _lines(source: Source) -> Iterator[str]:
                 yield line
                 return  # Another read could report growth, and hide that this line was taken.
             yield line
-    except FileGrown:
-        if not source.may_grow or not line:
+    except FileGrown as grown:
+        if not source.may_grow or not (line or grown.was_empty):
             raise
         source.ending.is_cut, source.ending.lacks_line_end = True, False
 

@@ -52,6 +52,17 @@ _WRITER_PAUSE_S_MAX = 60
 """A file that was modified within this time may have a writer that has only paused."""
 
 
+class LastRecordCut(InputError):
+    """A CSV file has grown after its unfinished last line was taken as a record."""
+
+    def __init__(self, name: str) -> None:
+        super().__init__(
+            f"{name} has grown after its last line was read without a line end, so that record may be "
+            "incomplete. Correct its document, and load the header and the later lines as a file of their "
+            "own. For a file whose rows are written in pieces, always give --skip-last-lines 1"
+        )
+
+
 def _fault(text: bytes) -> str:
     """Why a text is not a document. The errors of msgspec do not describe a lone surrogate."""
     try:
@@ -67,8 +78,8 @@ def _whole_values(source: Source) -> Iterator[tuple[int, bytes]]:
     try:
         for value in json_values(source.begin(), source.name):
             yield value
-    except FileGrown:
-        if not source.may_grow or value is None:
+    except FileGrown as grown:
+        if not source.may_grow or (value is None and not grown.was_empty):
             raise
 
 
@@ -195,10 +206,7 @@ class Records:
             if not source.may_grow:
                 raise
             if may_be_cut:
-                raise InputError(
-                    f"{source.name} has grown after its last line was read without a line end, so that "
-                    "record may be incomplete: compare its document with the file, and correct the document"
-                ) from None
+                raise LastRecordCut(source.name) from None
             self.added_bytes = grown.added_bytes
             self._warn(
                 f"{source.name} has grown by {plural(grown.added_bytes, 'byte')} while it was read: these "

@@ -14,7 +14,7 @@ from typing import BinaryIO, Literal, cast
 
 from stele.common.errors import InputError, UsageError
 from stele.common.local_paths import local_path
-from stele.common.text import NotText, Utf8Stream, check_encoding
+from stele.common.text import CutCharacter, NotText, Utf8Stream, check_encoding
 from stele.common.text import read_exact as read_exact
 from stele.common.user_files import open_unchanged, status_of
 from stele.encryption import Identities, IdentityNeeded
@@ -124,6 +124,11 @@ def opened(
             yield _source(path, raw, plain, size_bytes, codec)
     except ConnectionError:
         raise  # An error of standard output or the network, not of this input.
+    except CutCharacter as error:
+        raise InputError(
+            f"{path}: {error}, so the file is cut, or a program still writes to it. Read it when its last "
+            f"line is complete. Only if that line is complete already, {cure}"
+        ) from error
     except NotText as error:
         raise InputError(f"{path}: {error}; {cure}") from error
     except (OSError, EOFError, zlib.error) as error:
