@@ -236,6 +236,11 @@ class Replica:
         return self._running().syncs.faster_ids if self.is_leader else []
 
     @property
+    def must_rejoin(self) -> bool:
+        """Whether this member has ever lost its log."""
+        return self._config.must_rejoin
+
+    @property
     def counters(self) -> Counters:
         return self._transport.counters
 

@@ -70,9 +70,10 @@ def warn_if_waiting(config: Config, membership: Membership) -> None:
         return
     if directory.must_rejoin(config.data_dir):
         _log.warning(
-            "this node has lost its database, and waits to copy another member's. If no member has the data, "
-            'move the databases back, or recover from a backup (docs/runbooks/damage.md, "The database is '
-            f'missing"). {BEGIN_ANEW_ADVICE}',
+            "this node has lost its database, and waits for a leader to send a copy. There is no leader "
+            "unless most voters have their data. Then move the databases back, or run `steled recover` on a "
+            "node that has its data, or else on a backup "
+            f'(docs/runbooks/damage.md, "The database is missing"). {BEGIN_ANEW_ADVICE}',
             data_dir=str(config.data_dir),
         )
     else:

@@ -46,6 +46,7 @@ def start_waiting(members):
         eventually(lambda each=node_id: members.ask(each, "GET", "/v1/cluster")[0] == 200, "it serves")
         assert members.ask(node_id, "GET", "/v1/cluster")[1]["members"] == []
         assert members.ask(node_id, "GET", "/readyz")[0] == 503
+    assert "has lost its database" in members.ask("n0", "GET", DOCUMENT)[1]["detail"]
 
 
 @pytest.mark.parametrize("remedy", ["move back", "begin anew"])

@@ -25,7 +25,6 @@ from msgspec import UNSET
 from multidict import CIMultiDict
 from yarl import URL
 
-from consensus.membership import Membership
 from consensus.replica import Replica
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX
 from node import limits
@@ -193,7 +192,7 @@ class Forwarder:
         """The leader's id and URL. Raises Problem (no-leader, not-a-member)."""
         if leader_id is None or leader_id == self._node_id:
             self.check_membership()
-            raise Problem("no-leader", _why_no_leader(self._node_id, self._replica.membership))
+            raise Problem("no-leader", _why_no_leader(self._node_id, self._replica))
         url = self.url_of_node(leader_id)
         if url is None:
             raise Problem(
@@ -437,11 +436,16 @@ def _check_vouch_accepted(call: Call, status: int) -> None:
         )
 
 
-def _why_no_leader(node_id: str, membership: Membership) -> str:
+def _why_no_leader(node_id: str, replica: Replica) -> str:
     """Explain why this node knows no leader, and what to do."""
-    if not membership.members:
-        return f"{node_id} waits to be added to a cluster: stele cluster add {node_id}"
-    return "no leader is known; an election takes a second or two"
+    if replica.membership.members:
+        return "no leader is known; an election takes a second or two"
+    if replica.must_rejoin:
+        return (
+            f"{node_id} has lost its database, and no leader has sent it a copy "
+            '(docs/runbooks/damage.md, "The database is missing")'
+        )
+    return f"{node_id} waits to be added to a cluster: stele cluster add {node_id}"
 
 
 def _timeout(call: Call) -> aiohttp.ClientTimeout:

@@ -123,6 +123,18 @@ def test_a_long_new_step_without_items_is_progress_also_after_a_failure(sending,
     assert sending.state.log.first_index <= index
 
 
+def test_the_installation_of_a_newer_snapshot_is_progress_from_its_first_step(sending):
+    index = sending.source.index
+    sending.core.receive("n2", Installing(index - 1, 9))
+    begin_again(sending)
+    sending.core.receive("n2", Installing(index))
+    sending.write(FAR_TOO_MANY)
+    for done in range(15):
+        sending.core.receive("n2", Installing(index, 2, done, 50))
+        pass_time(sending, 50)
+    assert sending.state.log.first_index <= index
+
+
 def test_failed_installations_are_counted_until_one_succeeds(sending):
     index, counts = sending.source.index, []
     for _ in range(3):
