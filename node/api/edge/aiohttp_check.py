@@ -7,6 +7,7 @@ explain a failed import.
 from __future__ import annotations
 
 import inspect
+import re
 import shlex
 import sys
 from importlib import import_module, metadata
@@ -15,6 +16,8 @@ import uvloop
 
 TESTED_VERSION = "3.14.5"
 """The version in the lock files."""
+LOWEST_SAFE_VERSION = (3, 14, 4)
+"""Earlier versions of 3.14 work, but lack security fixes."""
 
 
 class AiohttpUnsuitable(Exception):
@@ -25,8 +28,20 @@ class AiohttpUnsuitable(Exception):
             installed = f"aiohttp {metadata.version('aiohttp')} does not work with this server"
         except metadata.PackageNotFoundError:
             installed = "aiohttp is not installed"
-        command = shlex.join([sys.executable, "-m", "pip", "install", f"aiohttp=={TESTED_VERSION}"])
-        super().__init__(f"{installed} ({type(cause).__name__}: {cause}); run `{command}`")
+        super().__init__(f"{installed} ({type(cause).__name__}: {cause}); run `{_pip_command()}`")
+
+
+def _pip_command() -> str:
+    command = [sys.executable, "-m", "pip", "install", f"aiohttp=={TESTED_VERSION}"]
+    # pip does nothing if the tested version is installed but damaged.
+    return shlex.join([*command, "--force-reinstall"])
+
+
+def lacking_fixes(version: str) -> str | None:
+    """A warning if this version of aiohttp is older than the server requires."""
+    if tuple(map(int, re.findall(r"\d+", version)[:3])) >= LOWEST_SAFE_VERSION:
+        return None
+    return f"aiohttp {version} lacks security fixes; run `{_pip_command()}`"
 
 
 def check_aiohttp() -> None:

@@ -53,7 +53,6 @@ class Connection(RequestLoop):
         "_unread",
         "_unread_size_bytes",
         "_unread_timer",
-        "_was_paused",
         "connections_max",
         "left",
         "on_left",
@@ -75,7 +74,6 @@ class Connection(RequestLoop):
         """Maps the last bearer token to its hash. Unlike `==`, a dict lookup leaks no prefix by timing."""
 
         self.unread_timeout_s = UNREAD_TIMEOUT_S
-        self._was_paused = False
         self._is_aborted = False
         self._lost = False
         self.left = False

@@ -15,7 +15,7 @@ import pytest
 from packaging.requirements import Requirement
 
 import stele
-from node.api.edge.aiohttp_check import TESTED_VERSION
+from node.api.edge.aiohttp_check import TESTED_VERSION, lacking_fixes
 from node.trust.keys.signing_keys import create_log_key
 from stele.client import FolderUnusable
 from tests.local.processes import end_node
@@ -65,7 +65,10 @@ def serve(folder: Path) -> subprocess.CompletedProcess[str]:
 
 
 def is_explained(message: str) -> bool:
-    return f"aiohttp {aiohttp.__version__}" in message and f"pip install aiohttp=={TESTED_VERSION}" in message
+    return (
+        f"aiohttp {aiohttp.__version__}" in message
+        and f"aiohttp=={TESTED_VERSION} --force-reinstall" in message
+    )
 
 
 @pytest.mark.parametrize("change", CHANGES)
@@ -105,3 +108,5 @@ def test_the_advised_version_is_locked_and_its_patch_releases_are_allowed():
     (allowed,) = (each.specifier for each in map(Requirement, declared) if each.name == "aiohttp")
     assert TESTED_VERSION in allowed
     assert f"{TESTED_VERSION.rpartition('.')[0]}.99" in allowed
+    for version in ("3.13.9", "3.14.0", "3.14.3", "3.14.4", "3.14.10", "3.14.10.dev0"):
+        assert (lacking_fixes(version) is None) == allowed.contains(version, prereleases=True)
