@@ -112,3 +112,9 @@ def pytest_terminal_summary(terminalreporter, config):
             for report in terminalreporter.stats.get("skipped", ()):
                 reason = " ".join(report.longrepr[2].removeprefix("Skipped: ").split())
                 file.write(f"{report.nodeid.partition('::')[0]}: {reason}\n")
+
+
+@pytest.fixture
+def client_log(caplog):
+    """A function that lists the client's log messages. `caplog` also has those of nodes in this process."""
+    return lambda: [each.getMessage() for each in caplog.records if each.name == "stele"]

@@ -217,11 +217,11 @@ def test_a_mistyped_url_of_a_store_does_not_become_a_folder(call, error, place):
     assert not os.listdir()
 
 
-def test_an_existing_folder_opens_with_a_warning(here, alone, caplog):
+def test_an_existing_folder_opens_with_a_warning(here, alone, client_log, caplog):
     with package.open(here / "s3:/bucket/books") as books:
         books.create_table("fees")
         books.put("fees", "k", {"amount": 120})
-        assert not caplog.text
+        assert not client_log()
         with package.open("s3://bucket/books") as again:
             assert again.get("fees", "k").data == {"amount": 120}
         assert str(here / "s3:/bucket/books") in caplog.text

@@ -26,17 +26,17 @@ WRITES = {
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=list(WRITES))
-async def test_every_writing_call_warns_once(ledger, caplog, write):
+async def test_every_writing_call_warns_once(ledger, client_log, write):
     await ledger.put("people", "p", {"n": 1})
     document = await ledger.get("people", "p")
     await write(ledger, document.data)
     await write(ledger, {"before": document})
-    assert caplog.messages == []
+    assert client_log() == []
     await write(ledger, document)
-    assert ["`.data`" in each for each in caplog.messages] == [True]
+    assert ["`.data`" in each for each in client_log()] == [True]
 
 
-async def test_revisions_and_documents_of_transactions_warn_too(ledger, caplog):
+async def test_revisions_and_documents_of_transactions_warn_too(ledger, client_log):
     async def copy(tx):
         await tx.put("people", "q", await tx.get("people", "p"))
 
@@ -44,7 +44,7 @@ async def test_revisions_and_documents_of_transactions_warn_too(ledger, caplog):
     await ledger.transact(copy)
     assert (await ledger.get("people", "q")).data["data"] == {"n": 1}
     await ledger.put("people", "q", await anext(aiter(ledger.history("people", "p"))))
-    assert ["`.data`" in each for each in caplog.messages] == [True, True]
+    assert ["`.data`" in each for each in client_log()] == [True, True]
 
 
 async def test_keys_and_times_of_other_types_are_invalid(ledger):

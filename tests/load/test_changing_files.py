@@ -113,16 +113,16 @@ def test_half_a_json_line_of_a_paused_writer_is_refused(tmp_path):
     assert (list(records)[1:], list(records.reasons)) == ([b"null"], [2])
 
 
-def test_the_last_csv_line_of_a_paused_writer_is_reported_or_skipped(tmp_path, caplog):
+def test_the_last_csv_line_of_a_paused_writer_is_reported_or_skipped(tmp_path, client_log):
     path = tmp_path / "a.csv"
     path.write_text("id,t\na,one\nb,t")
     assert load_growing(path, b"", skip_last_lines=1)[0] == [{"id": "a", "t": "one"}]
-    assert not caplog.records
+    assert not client_log()
     list(Records(path))
-    assert len(caplog.records) == 1
+    assert len(client_log()) == 1
     os.utime(path, (1, 1))
     list(Records(path))
-    assert len(caplog.records) == 1
+    assert len(client_log()) == 1
 
 
 def test_a_csv_line_that_is_continued_after_it_was_taken_fails_the_load(tmp_path):
