@@ -20,6 +20,7 @@ from node.trust.keys.signing_keys import create_log_key
 from stele.client import FolderUnusable
 from tests.local.processes import end_node
 from tests.ports import free_port
+from tests.waiting import HANG_S
 
 pytestmark = pytest.mark.system
 
@@ -61,7 +62,7 @@ def serve(folder: Path) -> subprocess.CompletedProcess[str]:
         "--data-dir=data",
     ]
     command += ["--log-key-file=key.pem", f"--http-port={free_port()}", f"--raft-port={free_port()}"]
-    return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=25, check=False)
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=HANG_S, check=False)
 
 
 def is_explained(message: str) -> bool:
