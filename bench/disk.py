@@ -65,7 +65,6 @@ def _measure(documents: int, path: Path, chunk: int) -> dict[bytes, float]:
             unsealed = 0
     if unsealed:
         load.seal()
-    store.machine.write_back()
     sizes = {kind: _size_bytes(store.engine, kind, path / "rows") / documents for kind in _KINDS}
     store.close()
     shutil.rmtree(path)

@@ -9,6 +9,7 @@ class CacheSizes(NamedTuple):
     """The bounds of a store's caches, for all its ledgers together. A cache takes memory as it fills."""
 
     buckets_size_bytes: int
+    """The size of the cache of the state maps' buckets and pages."""
     blocks_size_bytes: int
     """The size of RocksDB's block cache, which holds data, index and filter blocks."""
     index_nodes_size_bytes: int

@@ -93,3 +93,24 @@ class Disk(Rows, Protocol):
     def write(self, batch: Batch, /, *, sync: bool = False) -> None:
         """Writes `batch` atomically; on return it is on disk when `sync` is set, with all before it."""
         ...
+
+
+def differences(
+    first: Iterator[tuple[bytes, bytes]], second: Iterator[tuple[bytes, bytes]]
+) -> Iterator[tuple[bytes, bytes | None, bytes | None]]:
+    """Yield each key at which two scans differ, with its row in each of them or None."""
+    left = next(first, None)
+    for right in second:
+        key = right[0]
+        while left is not None and left[0] < key:
+            yield left[0], left[1], None
+            left = next(first, None)
+        if left is None or left[0] != key:
+            yield key, None, right[1]
+            continue
+        if left != right:
+            yield key, left[1], right[1]
+        left = next(first, None)
+    while left is not None:
+        yield left[0], left[1], None
+        left = next(first, None)

@@ -2,8 +2,9 @@
 
 One database a node. The state machine's rows lie in the default column family, under one-byte kinds
 (`keys.py`), because rocksdict's snapshots cover one family only; the Raft log has a family of its own,
-so that its range deletions never slow a scan of documents. Both share one write-ahead log: a sync of the
-Raft log makes every earlier apply batch durable too.
+so that its range deletions never slow a scan of documents. The state maps' rows have a third family, which
+`Engine` and `Batch` choose by the kind of a key. All share one write-ahead log: a sync of the Raft log makes
+every earlier apply batch durable too.
 """
 
 from __future__ import annotations
@@ -15,13 +16,13 @@ import stat
 import threading
 import time
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from itertools import accumulate
+from itertools import accumulate, chain, pairwise, starmap
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from rocksdict import (
     AccessType,
@@ -49,6 +50,8 @@ from storage.log_records import check_log_records, newest_log_named
 from storage.sync_mark import LOG_ROWS, LogEnd, Position, SyncMark
 
 RAFT_FAMILY = "raft"
+MAP_FAMILY = "map"
+_MAP_START, _MAP_END = keys.STATE_NODES, keys.end_of(keys.STATE_NODES)
 _FILES_POLL_S = 0.02
 _UNUSED_KEY = b"M"
 """An unused key for dummy deletes. It sorts next to `APPLIED_INDEX`, so no file's key range grows."""
@@ -69,17 +72,45 @@ class Batch:
     """Rows of one atomic write. `put`, `delete` and `delete_range` apply in the order they came."""
 
     def __init__(self) -> None:
-        self._batch = WriteBatch(raw_mode=True)
-        self.put = self._batch.put
-        self.delete = self._batch.delete
-        self.delete_range = self._batch.delete_range
+        self.raw = WriteBatch(raw_mode=True)
+        self._put = self.raw.put
+        self.in_map: list[tuple[Callable[..., None], tuple[bytes, ...]]] = []
+        """Calls that lack the handle of the map's family. A handle here would keep the database open."""
 
-    @property
-    def raw(self) -> WriteBatch:
-        return self._batch
+    def put(self, key: bytes, value: bytes, /) -> None:
+        if _MAP_START <= key < _MAP_END:
+            self.in_map.append((self._put, (key, value)))
+        else:
+            self._put(key, value)
+
+    def delete(self, key: bytes, /) -> None:
+        if _MAP_START <= key < _MAP_END:
+            self.in_map.append((self.raw.delete, (key,)))
+        else:
+            self.raw.delete(key)
+
+    def delete_range(self, start: bytes, end: bytes, /) -> None:
+        for part in _by_family(start, end):
+            if _is_in_map(part[0]):
+                self.in_map.append((self.raw.delete_range, part))
+            else:
+                self.raw.delete_range(*part)
 
 
-def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = False) -> Options:
+def _is_in_map(key: bytes) -> bool:
+    return _MAP_START <= key < _MAP_END
+
+
+def _by_family(start: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
+    """Splits a range of keys into parts that lie in one column family each."""
+    if end <= _MAP_START:
+        return [(start, end)]
+    return list(pairwise([start, *(each for each in (_MAP_START, _MAP_END) if start < each < end), end]))
+
+
+def _options(
+    write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = False, block_size_bytes: int | None = None
+) -> Options:
     options = Options.load_latest(str(_OPTIONS_FOLDER))[0] if tracks_logs else Options(raw_mode=True)
     options.create_if_missing(True)
     options.create_missing_column_families(True)
@@ -106,7 +137,7 @@ def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = Fal
     options.set_max_log_file_size(4 << 20)
     table = BlockBasedOptions()
     table.set_block_cache(cache)
-    table.set_block_size(limits.BLOCK_SIZE_BYTES)
+    table.set_block_size(block_size_bytes or limits.BLOCK_SIZE_BYTES)
     table.set_bloom_filter(10, False)
     # Index and filter blocks count against the cache, so that memory does not grow with the data. They are
     # partitioned, because the one filter of a large table no longer fits a shard of the cache: it was read
@@ -118,6 +149,22 @@ def _options(write_buffer_size_bytes: int, cache: Cache, tracks_logs: bool = Fal
     table.set_pin_l0_filter_and_index_blocks_in_cache(True)
     table.set_format_version(5)
     options.set_block_based_table_factory(table)
+    return options
+
+
+def _filter_memtables(options: Options) -> None:
+    """With a filter, most lookups need not search the memtables."""
+    options.set_memtable_prefix_bloom_ratio(limits.WRITE_BUFFER_FILTER_SHARE)
+    options.set_memtable_whole_key_filtering(True)
+
+
+def _map_options(cache: Cache) -> Options:
+    options = _options(limits.WRITE_BUFFER_SIZE_BYTES, cache, block_size_bytes=limits.MAP_BLOCK_SIZE_BYTES)
+    options.set_compression_type(DBCompressionType.none())  # The rows are mostly hashes.
+    options.set_target_file_size_base(limits.MAP_FILE_SIZE_BYTES)
+    options.set_max_bytes_for_level_base(limits.MAP_BASE_LEVEL_SIZE_BYTES)
+    options.set_level_zero_file_num_compaction_trigger(limits.MAP_LEVEL_ZERO_FILES)
+    _filter_memtables(options)
     return options
 
 
@@ -161,14 +208,13 @@ class Engine:
         # Nearly all rows end up in the last level, which is rewritten least (docs/internals/storage.md).
         self._options.set_bottommost_compression_type(DBCompressionType.zstd())
         self._options.set_bottommost_compression_options(_WINDOW_BITS_DEFAULT, limits.ZSTD_LEVEL, 0, 0, True)
-        # With a filter, most lookups need not search the memtables.
-        self._options.set_memtable_prefix_bloom_ratio(limits.WRITE_BUFFER_FILTER_SHARE)
-        self._options.set_memtable_whole_key_filtering(True)
+        _filter_memtables(self._options)
         self._options.set_max_bytes_for_level_base(limits.BASE_LEVEL_SIZE_BYTES)
         log_options = _options(limits.RAFT_WRITE_BUFFER_SIZE_BYTES, cache)
         log_options.set_level_zero_slowdown_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
         log_options.set_level_zero_stop_writes_trigger(limits.RAFT_LEVEL_ZERO_FILES_MAX)
         families = {RAFT_FAMILY: log_options} if with_log else {}
+        self._map_options = _map_options(cache)
         access = AccessType.read_only() if read_only else AccessType.read_write()
         try:
             if not read_only:
@@ -185,7 +231,11 @@ class Engine:
                 _check_log_exists(path)
             for file in (*path.glob("*.log"), *path.glob("MANIFEST-*")):
                 check_log_records(file)
+            # Release 0.6.0 cannot open a database with this family, so an old one gets it only for a write.
+            if not (path / "CURRENT").exists() or MAP_FAMILY in Rdict.list_cf(str(path)):
+                families[MAP_FAMILY] = self._map_options
             self._database = Rdict(str(path), self._options, column_families=families, access_type=access)
+            self._map = self._database.get_column_family(MAP_FAMILY) if MAP_FAMILY in families else None
             family = RAFT_FAMILY if with_log else "default"
             self._raft = self._database.get_column_family(family)
             self._raft_handle = self._database.get_column_family_handle(family)
@@ -201,17 +251,24 @@ class Engine:
         self._unsynced = WriteOptions()
         self.raft_rows = RaftRows(self._database, self._raft, self._raft_handle, self._unsynced)
 
+    def _family_of(self, key: bytes) -> Rdict:
+        return self._map if _MAP_START <= key < _MAP_END and self._map is not None else self._database
+
+    @property
+    def _state_families(self) -> list[Rdict]:
+        return [self._database] if self._map is None else [self._database, self._map]
+
     def get(self, key: bytes) -> bytes | None:
         try:
-            value: bytes | None = self._database.get(key)
+            value: bytes | None = (self._database if key < _MAP_START else self._family_of(key)).get(key)
         except Exception as error:
             raise failure(f"cannot read row {keys.shown(key)}", error) from error
         return value
 
     def get_many(self, wanted: list[bytes]) -> list[bytes | None]:
-        """The rows with these keys. Neighbours in the list share work if their keys are close."""
+        """The rows with these keys, all or none of the state maps. Neighbours in the list share work."""
         values: list[bytes | None] = []
-        read: Any = self._database.get
+        read: Any = self._family_of(wanted[0] if wanted else b"").get
         try:
             for start in range(0, len(wanted), limits.READ_TOGETHER_ROWS_MAX):
                 values += read(wanted[start : start + limits.READ_TOGETHER_ROWS_MAX])
@@ -221,12 +278,18 @@ class Engine:
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order, as they are when the scan begins."""
-        return self.frozen().scan(start, end)
+        if end <= _MAP_START:
+            return self.frozen().scan(start, end)
+        parts = _by_family(start, end)
+        return chain(*(FrozenRows(self._family_of(each[0]).iter()).scan(*each) for each in parts))
 
     def walk(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order. Twice as fast as `scan`, but may show later writes."""
+        return chain.from_iterable(starmap(self._walk_family, _by_family(start, end)))
+
+    def _walk_family(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         row: Any = None
-        for row in self._database.items(from_key=start):
+        for row in self._family_of(start).items(from_key=start):
             if row[0] >= end:
                 return
             yield row
@@ -234,7 +297,7 @@ class Engine:
         yield from self.scan(start if row is None else row[0] + b"\0", end)
 
     def cursor(self, end: bytes) -> Cursor:
-        """A cursor over the rows below `end`."""
+        """A cursor over the rows below `end`, without those of the state maps."""
         return Cursor(self._database.iter(), end)
 
     def batch(self) -> Batch:
@@ -242,19 +305,41 @@ class Engine:
 
     def write(self, batch: disk.Batch, *, sync: bool = False) -> None:
         """Writes `batch` atomically; on return it is on disk when `sync` is set."""
-        if batch.raw.is_empty():
-            return  # RocksDB would log an empty record, and a flush without rows does not end that log file.
         try:
-            self._database.write(batch.raw, self._synced if sync else self._unsynced)
+            if changes := cast(Batch, batch).in_map:
+                self._add_to_map(changes)
+            # RocksDB would log an empty record, and a flush without rows does not end that log file.
+            if not batch.raw.is_empty():
+                self._database.write(batch.raw, self._synced if sync else self._unsynced)
         except Exception as error:
             raise failure("cannot write", error) from error
 
+    def _add_to_map(self, changes: list[tuple[Callable[..., None], tuple[bytes, ...]]]) -> None:
+        if self._map is None:
+            self._map = self._database.create_column_family(MAP_FAMILY, self._map_options)
+        handle = self._database.get_column_family_handle(MAP_FAMILY)
+        for add, arguments in changes:
+            add(*arguments, handle)
+
+    def drop_map_family(self) -> None:
+        """Deletes the rows of the state maps with their column family, if the database has that family."""
+        if self._map is not None:
+            self.flush()  # Afterwards, no write-ahead log names the family.
+            self._map = None
+            try:
+                self._database.drop_column_family(MAP_FAMILY)
+            except Exception as error:
+                raise failure("cannot drop the column family of the state maps", error) from error
+
     def last(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
-        """The last row with start <= key < end."""
-        return self.frozen().last(start, end)
+        """The last row with start <= key < end. The range must lie within one kind of rows."""
+        return FrozenRows(self._family_of(start).iter()).last(start, end)
 
     def frozen(self) -> FrozenRows:
-        """A point-in-time view of all rows. Drop it soon: it pins files that `rewrite` waits to delete."""
+        """A point-in-time view of the rows, without those of the state maps.
+
+        Drop it soon: it pins files that `rewrite` waits to delete.
+        """
         return FrozenRows(self._database.iter())
 
     def checkpoint(self, path: Path) -> None:
@@ -265,8 +350,7 @@ class Engine:
         """
         try:
             with self._copying:
-                self._database.flush()
-                self._raft.flush()
+                self._flush()
                 Checkpoint(self._database).create_checkpoint(str(path))
         except Exception as error:
             raise failure(f"cannot make a checkpoint in {path}", error) from error
@@ -277,31 +361,42 @@ class Engine:
 
     @property
     def level_zero_files(self) -> int:
-        """Memtables that were flushed and are not compacted yet, without those of the Raft log."""
-        found: int | None = self._database.property_int_value("rocksdb.num-files-at-level0")
-        return found or 0
+        """The most flushed memtables of a family that are not compacted yet, apart from the Raft log."""
+        return max([_number(each, "num-files-at-level0") for each in self._state_families])
 
     @property
     def are_memtables_full(self) -> bool:
         """Whether a write stall is near: the active memtable is half full, and all others await a flush."""
-        read = self._database.property_int_value
-        if (read("rocksdb.num-immutable-mem-table") or 0) < limits.WRITE_BUFFERS_MAX - 1:
-            return False
-        return (read("rocksdb.cur-size-active-mem-table") or 0) >= limits.WRITE_BUFFER_SIZE_BYTES // 2
+        for each in self._state_families:
+            is_last = _number(each, "num-immutable-mem-table") >= limits.WRITE_BUFFERS_MAX - 1
+            if is_last and _number(each, "cur-size-active-mem-table") >= limits.WRITE_BUFFER_SIZE_BYTES // 2:
+                return True
+        return False
 
     @property
     def rows_estimated(self) -> int:
         """About how many rows there are, without those of the Raft log."""
-        found: int | None = self._database.property_int_value("rocksdb.estimate-num-keys")
-        return found or 0
+        return sum(_number(each, "estimate-num-keys") for each in self._state_families)
+
+    @property
+    def map_size_bytes(self) -> int:
+        """The size of the table files of the state maps."""
+        return 0 if self._map is None else _number(self._map, "live-sst-files-size")
 
     def flush(self) -> None:
         """Flushes the memtables to files, so that the next start replays nothing."""
         try:
-            self._database.flush()
-            self._raft.flush()
+            self._flush()
         except Exception as error:
             raise failure("cannot flush", error) from error
+
+    def _flush(self) -> None:
+        for each in (*self._state_families, self._raft):
+            each.flush()
+
+    def compact(self, bounds: tuple[bytes, bytes]) -> None:
+        """Frees the space of the deleted rows in a range. Unlike `rewrite`, this checks nothing."""
+        self._compact(_by_family(*bounds), BottommostLevelCompaction.force_optimized())
 
     def rewrite(self, ranges: Sequence[tuple[bytes, bytes]]) -> None:
         """Purges overwritten and deleted rows of some ranges, and of the Raft log, from the files.
@@ -339,7 +434,7 @@ class Engine:
                     f"the store is being closed before these files are gone: {', '.join(left)}"
                 )
             if any(name.endswith(".log") for name in left):
-                # A row that came between the flushes of the two families keeps the write-ahead log.
+                # A row that came between the flushes of the families keeps the write-ahead log.
                 self.flush()
         _blank_logged_keys(self._path)
         with self._copying:
@@ -391,7 +486,7 @@ class Engine:
 
         def compact(bounds: tuple[bytes, bytes]) -> None:
             if not self._is_closing.is_set():
-                self._database.compact_range(*bounds, options)
+                self._family_of(bounds[0]).compact_range(*bounds, options)
 
         try:
             # A call first flushes what was written to its range meanwhile, and then rewrites the whole base
@@ -430,15 +525,16 @@ class Engine:
         """Merges ranges if the files of the lowest level between them are smaller than one compaction.
 
         Such ranges would rewrite the same files twice. Merging ranges that are further apart would rewrite
-        the files between them, whose number grows with the ledger.
+        the files between them, whose number grows with the ledger. Each result lies in one column family.
         """
-        files = self._database.live_files()
+        files = [file for file in self._database.live_files() if not _is_in_map(file["start_key"])]
         lowest = max((file["level"] for file in files), default=0)
         bottom = sorted((file["end_key"], file["size"]) for file in files if file["level"] == lowest)
         ends = [end for end, _ in bottom]
         offsets = [0, *accumulate(size_bytes for _, size_bytes in bottom)]
         merged: list[tuple[bytes, bytes]] = []
-        for start, end in sorted(ranges):
+        in_map = sorted(each for each in ranges if _is_in_map(each[0]))
+        for start, end in sorted(each for each in ranges if not _is_in_map(each[0])):
             if merged:
                 before, reached = merged[-1]
                 behind = min(bisect_left(ends, reached) + 1, len(ends))
@@ -446,7 +542,7 @@ class Engine:
                     merged[-1] = before, max(end, reached)
                     continue
             merged.append((start, end))
-        return merged
+        return [part for each in merged for part in _by_family(*each)] + in_map
 
     def _left_over(self, old_files: list[Path]) -> list[str]:
         """Old files that still exist and hold no current data."""
@@ -460,9 +556,14 @@ class Engine:
         """
         self.raft_rows.close()
         if not self._is_cancelled:  # Closing flushes first, which fails then.
-            self._raft.close()
-            self._database.close()
-        del self._raft, self._raft_handle, self._database
+            for each in (self._raft, *reversed(self._state_families)):
+                each.close()
+        del self._raft, self._raft_handle, self._map, self._database
+
+
+def _number(family: Rdict, name: str) -> int:
+    """A property of a column family."""
+    return family.property_int_value(f"rocksdb.{name}") or 0
 
 
 @contextmanager

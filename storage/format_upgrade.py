@@ -3,21 +3,23 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from stele.format.errors import FormatError
-from storage import keys, rows
+from storage import keys, map_conversion, rows
 from storage.command_versions import LATEST_VERSION
 from storage.engine import Batch, Engine
 from storage.erased_counts import ErasedTally
+from storage.erased_ranges import under
 from storage.errors import InvariantBroken
 from storage.format_packing import UNPACKED_FORMATS, pack
 
-STORE_FORMAT = b"stele-store-15"
+STORE_FORMAT = b"stele-store-16"
 """Format of all rows, including the Raft log's. It changes with any of them, so that a store of another
 version is reported as such, and not as damaged."""
 
@@ -36,7 +38,13 @@ UNTALLIED_FORMATS = (
 )
 """The store formats that lack the counts of erased contents."""
 
-PREVIOUS_FORMATS = (*UNTALLIED_FORMATS, b"stele-store-14")
+FORMAT_15 = b"stele-store-15"
+"""The last format with the state maps in the default column family. `steled downgrade` writes it."""
+
+ONE_WAY_FORMATS = (*UNTALLIED_FORMATS, b"stele-store-14")
+"""The formats to which a converted store cannot return."""
+
+PREVIOUS_FORMATS = (*ONE_WAY_FORMATS, FORMAT_15)
 """Store formats that `upgrade` converts. Format 14 only lacks some optional fields and kinds of rows."""
 
 Progress = Callable[[int, int], None]
@@ -54,14 +62,14 @@ COUNTS_AT_ONCE = 100_000
 """How many counter rows (storage/erased_counts.py) an upgrade collects before it writes them in one batch."""
 
 
-def why_unreadable(engine: Engine) -> str | None:
+def why_unreadable(engine: Engine, formats: Container[bytes | None] = (STORE_FORMAT,)) -> str | None:
     """Why this version must not use a store, or None.
 
     A store also has the protocol version that its log requires. Code that lacks this version would apply
     later entries differently from the other nodes.
     """
     stored = engine.get(keys.FORMAT)
-    if stored != STORE_FORMAT:
+    if stored not in formats:
         found = "nothing" if stored is None else repr(stored[:64].decode(errors="replace"))
         return (
             f"its format is {found} and this version of Stele reads {STORE_FORMAT.decode()!r}; "
@@ -76,51 +84,74 @@ def why_unreadable(engine: Engine) -> str | None:
     return None
 
 
-def upgrade(engine: Engine, progress: Progress = silent) -> None:
+def upgrade(engine: Engine, progress: Progress = silent, *, with_maps: bool = True) -> None:
     """Convert a store of PREVIOUS_FORMATS; leave others as they are. A crash loses nothing.
 
-    If contents must be counted, this reads all blocks and revisions, which may take minutes. Raises
-    StorageFailed and InvariantBroken.
+    This may take minutes. Without `with_maps`, the result lacks the state maps, and only its other rows may
+    be read. Raises DiskSpaceShort, StorageFailed and InvariantBroken.
     """
     found = engine.get(keys.FORMAT)
+    if found == STORE_FORMAT:
+        map_conversion.delete_old_buckets(engine)  # A conversion or a downgrade was interrupted.
     if found not in PREVIOUS_FORMATS:
         return
+    engine.drop_map_family()  # An interrupted conversion begins again.
+    # A store has several rows for each document, so one pass also bounds the rows of the state maps.
+    passes = 1 + (found in UNTALLIED_FORMATS) + (found in UNPACKED_FORMATS)
+    tally = Tally(progress, passes * engine.rows_estimated)
+    if with_maps:
+        documents = map_conversion.count_old_documents(engine, tally.add)
+        map_conversion.check_room(engine, documents * map_conversion.DOCUMENT_SIZE_BYTES)
+        tally.rows_max = (passes - 1) * engine.rows_estimated + tally.count + documents
+    with reading_rows():
+        if found in ONE_WAY_FORMATS:
+            _write_format_15(_Reader(engine, tally), found)
+        if with_maps:
+            map_conversion.write_new_maps(engine, tally.add)
     batch = Batch()
-    reader = _Reader(engine, progress, passes=2 if found in UNPACKED_FORMATS else 1)
+    batch.delete_range(*under(keys.SAVED_TREES))
+    batch.put(keys.FORMAT, STORE_FORMAT)
+    engine.write(batch, sync=True)
+    if with_maps:
+        map_conversion.delete_old_buckets(engine)
+
+
+@contextmanager
+def reading_rows() -> Iterator[None]:
+    """Turn the errors of decoding a row into InvariantBroken."""
     try:
-        if found in UNPACKED_FORMATS:
-            pack(engine, UNCOUNTED_FORMAT, reader.count_row)
-        if found in (*UNPACKED_FORMATS, UNCOUNTED_FORMAT):
-            _count(reader, batch)
-        if found in UNTALLIED_FORMATS:
-            for _, row in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
-                _count_erased(reader, rows.decode_ledger(row))
+        yield
     except (msgspec.MsgspecError, struct.error, FormatError, ValueError) as error:
         raise InvariantBroken(f"cannot convert the store, because a row is damaged: {error}") from error
-    batch.put(keys.FORMAT, STORE_FORMAT)
+
+
+def _write_format_15(reader: _Reader, found: bytes) -> None:
+    engine, batch = reader.engine, Batch()
+    if found in UNPACKED_FORMATS:
+        pack(engine, UNCOUNTED_FORMAT, reader.tally.add)
+    if found in (*UNPACKED_FORMATS, UNCOUNTED_FORMAT):
+        _count(reader, batch)
+    if found in UNTALLIED_FORMATS:
+        for _, row in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
+            _count_erased(reader, rows.decode_ledger(row))
+    batch.put(keys.FORMAT, FORMAT_15)
     engine.write(batch, sync=True)
 
 
-def has_previous_format(path: Path) -> bool:
-    """Whether opening the closed database in `path` would convert it."""
-    engine = Engine(path, read_only=True)
-    try:
-        return engine.get(keys.FORMAT) in PREVIOUS_FORMATS
-    finally:
-        engine.close()
+def format_of(path: Path) -> bytes | None:
+    """The format of the closed database in `path`."""
+    with closing(Engine(path, read_only=True)) as engine:
+        return engine.get(keys.FORMAT)
 
 
-def upgrade_closed(path: Path) -> None:
+def upgrade_closed(path: Path, progress: Progress = silent, *, with_maps: bool = True) -> None:
     """Convert the closed database in `path` to the current format.
 
     Writes nothing unless its format is one of PREVIOUS_FORMATS.
     """
-    if has_previous_format(path):
-        engine = Engine(path)
-        try:
-            upgrade(engine)
-        finally:
-            engine.close()
+    if format_of(path) in PREVIOUS_FORMATS:
+        with closing(Engine(path)) as engine:
+            upgrade(engine, progress, with_maps=with_maps)
 
 
 def _count(reader: _Reader, batch: Batch) -> None:
@@ -131,26 +162,33 @@ def _count(reader: _Reader, batch: Batch) -> None:
         _count_revisions(reader, batch, number)
 
 
-class _Reader:
-    """Scans the store during a format upgrade, and reports the number of rows read to `progress`."""
+class Tally:
+    """Counts the rows that a conversion has read, and reports them to `progress`."""
 
-    def __init__(self, engine: Engine, progress: Progress, passes: int) -> None:
-        self.engine = engine
+    def __init__(self, progress: Progress, rows_max: int) -> None:
+        self.rows_max = rows_max
         self._progress = progress
-        self._rows_max = passes * engine.rows_estimated
-        self._count = 0
-        progress(0, self._rows_max)
+        self.count = self._reported = 0
+        progress(0, rows_max)
+
+    def add(self, count: int = 1) -> None:
+        self.count += count
+        if self.count >= self._reported + ROWS_REPORTED:
+            self._reported = self.count
+            self._progress(self.count, max(self.count, self.rows_max))
+
+
+class _Reader(NamedTuple):
+    """Scans the store during a format upgrade, and counts the rows."""
+
+    engine: Engine
+    tally: Tally
 
     def rows(self, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
         """The rows whose keys begin with `prefix`."""
         for row in self.engine.scan(prefix, keys.end_of(prefix)):
-            self.count_row()
+            self.tally.add()
             yield row
-
-    def count_row(self) -> None:
-        self._count += 1
-        if self._count % ROWS_REPORTED == 0:
-            self._progress(self._count, max(self._count, self._rows_max))
 
 
 def _count_blocks(reader: _Reader, batch: Batch, number: int) -> None:

@@ -19,8 +19,8 @@
     G ledger name                            names of ledgers that were deleted
     E ledger | seq                           erasures, and this node's progress with each
     e ledger | table | level | position      counts of erased contents, by block (storage/erased_counts.py)
-    S ledger | bucket                        the state map's buckets, each as of some seal
-    W ledger                                 the journal's size at the seal that all buckets have reached
+    s ledger | node                          the state map's buckets and pages, in their own column family
+    S ledger | bucket                        the buckets of format 15, during a conversion (map_conversion.py)
     W ledger | size | level | page           the state map's tree, from a clean stop to the next start
     Z ledger | size                          seals, by the journal's size right after each
     P ledger | table | index | values | key  entries of secondary indexes, as of now (storage/index)
@@ -38,7 +38,7 @@ A table's number is the seq of the block that created it, and so is an index's.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
+from collections.abc import Sequence
 from hashlib import sha256
 
 APPLIED_INDEX = b"Mapplied"
@@ -55,7 +55,10 @@ LEDGERS = b"L"
 DROPPED_LEDGERS = b"G"
 DELETIONS = b"Y"
 INDEX_PROGRESS = b"O"
-PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOApe"
+STATE_NODES = b"s"
+OLD_BUCKETS = b"S"
+SAVED_TREES = b"W"
+PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOApes"
 BEHIND_ALL = b"\xff"
 EVERYTHING = (b"", BEHIND_ALL)
 
@@ -73,6 +76,10 @@ _revision_place = struct.Struct(">QI")
 INDEX_PREFIX_SIZE_BYTES = struct.calcsize(">cIQQ")
 """Size of the key prefix of all index-related rows: kind byte, ledger, table, and index or block number."""
 _KEY_ID_SIZE_BYTES = 4
+_NODE_KEY_SIZE_BYTES = struct.calcsize(">cIQ")
+_LONG_NODES = 1 << 63
+"""The ids from here on are of nodes below level 31, and need a longer key."""
+_LONG_NODE_SIZE_BYTES = 33
 _REQUEST_HASH_SIZE_BYTES = 16
 _SIZE_AT = 5
 _COSIGNER_AT = _SIZE_AT + 8
@@ -226,26 +233,32 @@ def approval_request(number: int, tx: bytes) -> bytes:
     return _ledger(b"A", number) + tx
 
 
-def state_bucket(number: int, bucket: int) -> bytes:
-    return _ledger_u32(b"S", number, bucket)
+def state_node(number: int, node: int) -> bytes:
+    """The key of a bucket or page of the state map. Keys sort by node id, and so by level."""
+    if node < _LONG_NODES:
+        return _ledger_u64(STATE_NODES, number, node)
+    return _ledger(STATE_NODES, number) + b"\xff" + node.to_bytes(_LONG_NODE_SIZE_BYTES)
 
 
-def state_buckets(number: int, buckets: Iterable[int]) -> list[bytes]:
-    """The row keys of the given state map buckets of ledger `number`."""
-    return [_ledger_u32(b"S", number, each) for each in buckets]
+def state_nodes(number: int, nodes: Sequence[int]) -> list[bytes]:
+    """The keys of these nodes, which must be in ascending order."""
+    if nodes and nodes[-1] >= _LONG_NODES:
+        return [state_node(number, node) for node in nodes]
+    return [_ledger_u64(STATE_NODES, number, node) for node in nodes]
 
 
-def state_written(number: int) -> bytes:
-    return _ledger(b"W", number)
+def node_of(key: bytes) -> int:
+    """The node id in the key of a row of the state map."""
+    return int.from_bytes(key[5:] if len(key) <= _NODE_KEY_SIZE_BYTES else key[6:])
 
 
 def saved_tree(number: int, size: int) -> bytes:
     """Key prefix of the state map's Merkle tree, as saved for a journal length of `size` blocks."""
-    return _ledger_u64(b"W", number, size)
+    return _ledger_u64(SAVED_TREES, number, size)
 
 
 def saved_tree_page(number: int, size: int, level: int, page: int) -> bytes:
-    return _state_page.pack(b"W", number, size, level, page)
+    return _state_page.pack(SAVED_TREES, number, size, level, page)
 
 
 def page_of(key: bytes) -> tuple[int, int]:

@@ -182,6 +182,13 @@ overlap more of the next level, so this limits the data rewritten in each level 
 """
 RANGES_AT_ONCE_MAX = 8
 """Ranges whose compaction an erasure requests together. RocksDB's own compactions may wait behind them."""
+MAP_BLOCK_SIZE_BYTES = 4 << 10
+MAP_FILE_SIZE_BYTES = 32 << 20
+MAP_BASE_LEVEL_SIZE_BYTES = 512 << 20
+MAP_LEVEL_ZERO_FILES = 8
+"""The state map's column family is read and written at random, and erasures do not rewrite it. So it has
+smaller blocks, larger files and a larger base level than the other rows.
+"""
 RAFT_WRITE_BUFFER_SIZE_BYTES = 16 << 20
 WAL_SIZE_BYTES_MAX = 256 << 20
 OPEN_FILES_MIN = 256
@@ -216,17 +223,10 @@ The number is less than the size of a small bulk load chunk, so that this work d
 SEAL_STAGED_ROWS_MAX = 4 * SEAL_KEYS
 """The most state map updates to prepare for the next seal block. More suggest that sealing has stalled."""
 
-STATE_REDO_MAX = 131_072
-"""The most rows plus blocks to replay at startup for unflushed state map changes. Takes a few seconds."""
-
-STATE_WRITE_BACK_MIN = 64
-STATE_WRITE_BACK_SHARE = 8
-"""The flush rate of dirty state map buckets while some exceed the memory or age limit. Each Raft entry
-flushes STATE_WRITE_BACK_MIN + excess // STATE_WRITE_BACK_SHARE buckets.
+STATE_TOP_LEVEL = 9
+"""The lowest level of a state map that is in memory, and the highest with pages. It is part of the store's
+format. Tests lower it, to reach pages with few documents.
 """
-
-STATE_WRITE_BACK_BATCH = 1_024
-"""The number of state map buckets per write batch when the whole cache is flushed."""
 
 ENTRY_ROWS_KEPT_MAX = 32_768
 """The most rows kept in the read cache while one Raft entry is applied. Each takes about 200 bytes."""

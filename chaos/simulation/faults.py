@@ -187,8 +187,7 @@ def small_storage_limits(seed: int) -> dict[str, float]:
     rng = random.Random(seed)
     return {
         "buckets_size_bytes": rng.choice((0, 3_000, 1 << 20)),
-        "STATE_REDO_MAX": rng.choice((0, 10, 65_536)),
-        "STATE_WRITE_BACK_MIN": rng.choice((1, 64)),
+        "STATE_TOP_LEVEL": rng.choice((0, 1, 9)),
         "ENTRY_ROWS_KEPT_MAX": rng.choice((1, 32_768)),
         "APPROVAL_REQUESTS_PER_PRINCIPAL_MAX": rng.choice((2, 25)),
         "HOLDS_PER_TABLE_MAX": rng.choice((1, 3, 100)),

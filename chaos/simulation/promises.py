@@ -321,16 +321,12 @@ class Promises:
 
 
 def _rows_of_a_start(disk: SimulatedDisk) -> dict[bytes, bytes]:
-    """All rows, after the state maps were written back completely.
-
-    How far they were written before differs between nodes.
-    """
+    """All rows, those of the state maps too, after a start."""
     try:
-        LedgerMachine(disk).write_back()
+        LedgerMachine(disk)
     except InvariantBroken as error:
         raise Violation(f"a node would not start from what it ends with: {error}") from error
-    written = keys.state_written(0)[:1]
-    return {key: row for key, row in disk.scan(*keys.EVERYTHING) if not key.startswith(written)}
+    return dict(disk.scan(*keys.EVERYTHING))
 
 
 def answer_of(outcome: Outcome) -> Answer:

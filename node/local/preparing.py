@@ -17,7 +17,7 @@ from stele.local import new_cluster_name
 from stele.local.folder import IDENTITY, KEYS, Identity, read_identity
 from stele.wire.errors import FolderUnusable
 from storage import directory
-from storage.format_upgrade import has_previous_format
+from storage.format_upgrade import ONE_WAY_FORMATS, format_of
 
 HERE = Path()
 LOG_KEY = KEYS / "log-key.pem"
@@ -58,7 +58,7 @@ def prepare(folder: int, new_ledger: str, convert: bool) -> Identity:
         raise FolderUnusable(
             f"its database, {directory.STORE}/, is missing or incomplete; put it back, or restore a backup"
         )
-    elif not convert and has_previous_format(Path(directory.STORE)):
+    elif not convert and format_of(Path(directory.STORE)) in ONE_WAY_FORMATS:
         raise FolderUnusable(
             "an earlier release wrote it, and could not open it after a conversion. Use that release, or "
             "copy the folder and then call stele.open(folder, convert=True) once"

@@ -53,12 +53,13 @@ def rebuilt_store(config: Config) -> Iterator[Rebuilt]:
 def _copy_state(source: Path, destination: Path) -> None:
     """Copy all rows but those of the Raft log. Deleting a damaged row would make a compaction read it."""
     with closing(Engine(source, read_only=True, with_log=False)) as old, closing(Engine(destination)) as new:
-        batch = Batch()
+        batch, size_bytes = Batch(), 0
         for key, row in old.scan(*keys.EVERYTHING):
             batch.put(key, row)
-            if batch.raw.size_in_bytes() >= _BATCH_SIZE_BYTES:
+            size_bytes += len(key) + len(row)
+            if size_bytes >= _BATCH_SIZE_BYTES:
                 new.write(batch)
-                batch = Batch()
+                batch, size_bytes = Batch(), 0
         new.write(batch, sync=True)
 
 

@@ -15,9 +15,10 @@ import structlog
 
 from node.trust.checkpoints import Checkpoints
 from node.upkeep.scrub_progress import LedgerProgress, Progress, ProgressFile
-from storage.check.scrub import check_block, check_bucket_at, check_checkpoint
+from storage.check.scrub import check_block, check_checkpoint
 from storage.check.scrub_trees import check_tree_row_at, tree_rows
 from storage.errors import StorageError
+from storage.statemap.stored import POSITIONS_END, checked_part
 from storage.store import Store
 
 SCRUB_ROUND_PAUSE_S = 60.0
@@ -149,11 +150,9 @@ class Scrubbing:
 
     def _buckets(self, name: str, at: LedgerProgress) -> Iterator[float]:
         ledgers, disk = self._store.machine.ledgers, self._store.engine
-        while (state := ledgers.get(name)) is not None:
-            if (following := check_bucket_at(disk, state, at.position)) is None:
-                return
-            at.position = following
-            yield 1
+        while (state := ledgers.get(name)) is not None and at.position < POSITIONS_END:
+            buckets, at.position = checked_part(disk, state.number, state.map.tree, at.position)
+            yield max(1, len(buckets))
 
     def _trees(self, name: str, at: LedgerProgress) -> Iterator[float]:
         """Check the tree rows of a ledger's provable indexes, and yield the cost of each.

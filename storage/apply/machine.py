@@ -69,7 +69,7 @@ from storage.legacy import legacy_at
 from storage.lifecycle import PERMITTED
 from storage.outcomes import Committed, LedgerChanged, Outcome, Refused
 from storage.statemap import saved_tree
-from storage.statemap.buckets import WriteBack
+from storage.statemap.nodes import NodeCache
 from storage.statemap.state_map import StateMap
 
 _RECOVERED = Refused("approval-refused", "the cluster was recovered: ask for approvals again")
@@ -83,9 +83,9 @@ class LedgerMachine:
 
     def __init__(self, disk: Disk) -> None:
         self.disk = disk
-        self._write_back = WriteBack(disk.cache_sizes)
+        self._map_cache = NodeCache(disk.cache_sizes.buckets_size_bytes)
         self._ahead_of_disk = False
-        self.ledgers: dict[str, LedgerState] = load_ledgers(disk, self._write_back)
+        self.ledgers: dict[str, LedgerState] = load_ledgers(disk, self._map_cache)
         saved_tree.erase(disk, (state.number for state in self.ledgers.values()))
         stored_index = disk.get(keys.APPLIED_INDEX)
         self._applied_index = 0 if stored_index is None else rows.U64.unpack(stored_index)[0]
@@ -132,7 +132,6 @@ class LedgerMachine:
         if isinstance(group, UndatedGroup) and self.required_version:
             raise InvariantBroken(f"entry {index} has no time, but follows entries of a newer version")
         self._ahead_of_disk = True
-        self._write_back.write(self.disk)
         transition = Transition(self.disk, group.at)
         transition.check_time, transition.legacy = self.check_time, legacy_at(self.required_version)
         transition.earliest_at = self.earliest_at(group.at)
@@ -147,6 +146,7 @@ class LedgerMachine:
         transition.put(keys.APPLIED_INDEX, rows.U64.pack(index))
         self.disk.write(transition.batch)
         transition.written()
+        self._map_cache.evict()
         self._applied_index = index
         self.changed = tuple(transition.changed_ledgers)
         self.disputes = tuple(transition.disputes)
@@ -228,24 +228,12 @@ class LedgerMachine:
             return Refused("import-refused", f"another ledger of this cluster has or had the id {ledger_id}")
         return None
 
-    def write_back(self) -> None:
-        """Writes all changes of the state maps, so that the next start need not redo them.
-
-        Call between entries. Does nothing after a failed step, when memory may be ahead of the disk. Raises
-        StorageFailed.
-        """
-        if not self._ahead_of_disk:
-            self._ahead_of_disk = True
-            self._write_back.write_all(self.disk)
-            self._ahead_of_disk = False
-
     def finish(self) -> None:
-        """Saves the state maps at shutdown, so that the next start need not rebuild them.
+        """Saves the trees of the state maps at shutdown, so that the next start need not rebuild them.
 
         Apply nothing afterwards. Does nothing after a failed Raft entry, when memory may be ahead of the
         disk. Raises StorageFailed.
         """
-        self.write_back()
         if not self._ahead_of_disk:
             save_trees(self.disk, self.ledgers.values())
 
@@ -397,7 +385,7 @@ class LedgerMachine:
         header = parse_header(block.header)
         number = self._next_ledger
         row = rows.LedgerRow(number, bytes.fromhex(header.ledger), header.at_us, protected, importing)
-        state_map = StateMap(self.disk, number, self._write_back)
+        state_map = StateMap(self.disk, number, self._map_cache)
         state = LedgerState(name, row, new_tree(self.disk, number), state_map)
         extend_journal(state, transition, block.header, block, header.at_us)
         transition.record_commit(state, Committed(0, header.at_us, bytes.fromhex(header.tx), ()))
@@ -428,7 +416,6 @@ class LedgerMachine:
         transition.put(keys.deletion(state.number), rows.encode(rows.DeletionRow(index, state.name)))
         transition.dropped(state)
         state.deleted = True
-        state.map.buckets.drop()
         del self.ledgers[state.name]
 
     def _dropped_ids(self, transition: Transition, name: str) -> bytes:

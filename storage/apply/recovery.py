@@ -9,9 +9,7 @@ import msgspec
 
 from stele.format.block import parse_header
 from stele.format.merkle import leaf_hash
-from stele.format.state_map import EMPTY
 from storage import keys, rows
-from storage.apply.seal import seal_again
 from storage.approval_requests import decode_request, pending
 from storage.disk import Disk
 from storage.errors import InvariantBroken
@@ -30,18 +28,19 @@ from storage.ledger_state import (
 )
 from storage.retention import find_written_at_us
 from storage.statemap import saved_tree
-from storage.statemap.buckets import WriteBack
+from storage.statemap.nodes import NodeCache
 from storage.statemap.state_map import StateMap
+from storage.statemap.stored import load_tree
 
 T = TypeVar("T")
 
 
-def load_ledgers(disk: Disk, write_back: WriteBack) -> dict[str, LedgerState]:
-    """Every ledger of the store. Their state maps share `write_back`.
+def load_ledgers(disk: Disk, cache: NodeCache) -> dict[str, LedgerState]:
+    """Every ledger of the store. Their state maps share `cache`.
 
     Raises InvariantBroken.
     """
-    return _for_each_ledger(disk, lambda name, row: _load(disk, name, row, write_back))
+    return _for_each_ledger(disk, lambda name, row: _load(disk, name, row, cache))
 
 
 def load_without_maps(disk: Disk) -> dict[str, LedgerState]:
@@ -55,7 +54,7 @@ def load_journals(disk: Disk) -> dict[str, tuple[int, JournalTree]]:
 
 
 def save_trees(disk: Disk, ledgers: Iterable[LedgerState]) -> None:
-    """Save the trees of the state maps for the next start. All their buckets must be on the disk."""
+    """Save the trees of the state maps for the next start."""
     for state in ledgers:
         if state.sealed is not None:
             saved_tree.save(disk, state.number, state.sealed, state.map.tree)
@@ -87,11 +86,14 @@ def _load_journal(disk: Disk, name: str, number: int) -> tuple[JournalTree, rows
     return tree, end
 
 
-def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack | None) -> LedgerState:
+def _load(disk: Disk, name: str, row: rows.LedgerRow, cache: NodeCache | None) -> LedgerState:
     number = row.number
     tree, end = _load_journal(disk, name, number)
     last_header = stored_block(disk, number, end.size - 1).header
-    state_map = StateMap(disk, number, WriteBack())
+    if cache is None:
+        state_map = StateMap(disk, number, NodeCache(0))
+    else:
+        state_map = StateMap(disk, number, cache, load_tree(disk, name, number, end.sealed))
     state = LedgerState(name, row, tree, state_map, end.head, parse_header(last_header).at_us)
     state.refusals_from = end.refusals_from
     state.refusals_to = end.refusals_to
@@ -101,10 +103,6 @@ def _load(disk: Disk, name: str, row: rows.LedgerRow, write_back: WriteBack | No
     state.replayed = end.replayed
     state.sealed = end.sealed
     state.unsealed_from = end.size
-    if write_back is not None:
-        saved = None if end.sealed is None else saved_tree.read(disk, number, end.sealed)
-        state.map = StateMap(disk, number, write_back, saved)
-        load_map(disk, state)
     _load_tables(disk, state)
     state.written_at = find_written_at_us(disk, state) if end.written_at is None else end.written_at
     _load_dropped_indexes(disk, state)
@@ -138,26 +136,6 @@ def _load_approval_requests(disk: Disk, state: LedgerState) -> None:
     prefix = keys.of_ledger(b"A", state.number)
     for key, value in disk.scan(prefix, keys.end_of(prefix)):
         state.approval_requests[key[len(prefix) :]] = pending(decode_request(value))
-
-
-def load_map(disk: Disk, state: LedgerState) -> None:
-    """Load `state.map` as of `state.sealed`; `disk` has the blocks. Raises InvariantBroken."""
-    name, sealed = state.name, state.sealed
-    start = state.map.load()
-    size, expected = (0, EMPTY) if sealed is None else (sealed.size, sealed.state_root)
-    if start > size:
-        raise InvariantBroken(
-            f"ledger {name!r}: the state map includes {start} blocks, but only {size} are sealed; "
-            "steled fsck names what is wrong"
-        )
-    if start < size:
-        seal_again(disk, state, start, size)
-    if state.map.root != expected:
-        by = "nothing is sealed" if sealed is None else f"seal {sealed.seal_seq} says {expected.hex()}"
-        raise InvariantBroken(
-            f"ledger {name!r}: the state map's root is {state.map.root.hex()}, but {by}; steled fsck names "
-            "the bucket"
-        )
 
 
 def _load_tables(disk: Disk, state: LedgerState) -> None:

@@ -97,16 +97,6 @@ def work_ahead(state: LedgerState, keys_min: int) -> None:
         state.unsealed = {}
 
 
-def seal_again(disk: Disk, state: LedgerState, start: int, size: int) -> None:
-    """Replays blocks `start` to `size` (exclusive) into the state map when the store opens.
-
-    The last seal was at `size`. Only the newest row of each key matters.
-    """
-    # Sorted, so that each block of the database is read and decompressed once.
-    state.map.stage(sorted(_packed(revisions_between(disk, state, start, size))))
-    state.map.seal(size)
-
-
 def _compare_previous(transition: Transition, state: LedgerState, command: Seal) -> None:
     """Adds to `transition.disputes` if proposer and replica disagree on the last seal's journal root.
 
@@ -130,9 +120,9 @@ def update_map(state: LedgerState, transition: Transition) -> None:
     unsealed = state.unsealed
     sealed_size = 0 if state.sealed is None else state.sealed.size
     if state.unsealed_from > sealed_size:
-        unsealed = revisions_between(transition.disk, state, sealed_size, state.unsealed_from) | unsealed
+        unsealed = revisions_between(transition.disk, state.row, sealed_size, state.unsealed_from) | unsealed
     state.map.stage(_packed(unsealed))
-    state.map.seal(state.size + 1)
+    state.map.seal().add_to(transition.batch)
     state.unsealed = {}
     state.unsealed_from = state.size
 
@@ -142,18 +132,23 @@ def _packed(unsealed: dict[bytes, bytes]) -> list[bytes]:
     return [_sha256(place).digest() + entry for place, entry in unsealed.items()]
 
 
-def revisions_between(disk: Disk, state: LedgerState, start: int, end: int) -> dict[bytes, bytes]:
+def map_rows_between(disk: Disk, ledger: rows.LedgerRow, start: int, end: int) -> list[bytes]:
+    """The state map's row for each key that blocks `start` to `end` (exclusive) have changed."""
+    return _packed(revisions_between(disk, ledger, start, end))
+
+
+def revisions_between(disk: Disk, ledger: rows.LedgerRow, start: int, end: int) -> dict[bytes, bytes]:
     """The newest revision of each key in blocks `start` to `end` (exclusive).
 
     In the form of `LedgerState.unsealed`.
     """
     found: dict[bytes, bytes] = {}
     prefixes: dict[str, bytes] = {}
-    for seq, block in stored_blocks(disk, state.number, start, end):
+    for seq, block in stored_blocks(disk, ledger.number, start, end):
         for encoded in block.leaves:
             leaf = decode_leaf(encoded)
             prefix = prefixes.get(leaf.table)
             if prefix is None:
-                prefix = prefixes[leaf.table] = key_hash_prefix(state.row.id, leaf.table)
+                prefix = prefixes[leaf.table] = key_hash_prefix(ledger.id, leaf.table)
             found[prefix + leaf.key.encode()] = rows.state_entry(leaf.version, seq, leaf_hash(encoded))
     return found

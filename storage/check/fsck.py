@@ -2,7 +2,7 @@
 
 The journal is the source of truth. Its blocks must form a hash chain and their leaves must hash to the
 headers' roots, every seal's state root must be that of the revisions before it; every other row
-(revisions, current documents, indexes and their trees, tiles, the state map's buckets, transaction ids, first
+(revisions, current documents, indexes and their trees, tiles, the state map's rows, transaction ids, first
 answers, the journal's end) must be what the journal says. fsck opens the database read-only.
 """
 
@@ -13,7 +13,7 @@ import fcntl
 from collections.abc import Callable, Container, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
-from tempfile import SpooledTemporaryFile, gettempdir
+from tempfile import gettempdir
 
 import msgspec
 
@@ -32,10 +32,10 @@ from storage.check.fsck_journal import JournalCheck, check_journal
 from storage.check.fsck_records import check_records
 from storage.check.fsck_revisions import check_revisions
 from storage.check.fsck_sorted import SortedRevisions
-from storage.check.fsck_state import ReplayedState
+from storage.check.fsck_state import ReplayedState, scratch_rows
 from storage.engine import Engine, RaftRows, linked
 from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreDamaged, StoreInUse
-from storage.format_upgrade import PREVIOUS_FORMATS, why_unreadable
+from storage.format_upgrade import FORMAT_15, ONE_WAY_FORMATS, STORE_FORMAT, why_unreadable
 from storage.sync_mark import read_mark
 
 __all__ = [
@@ -49,9 +49,6 @@ __all__ = [
     "is_store",
     "ranges_without",
 ]
-
-_BUCKETS_IN_MEMORY_SIZE_BYTES_MAX = 32 << 20
-_BUCKETS_BUFFER_SIZE_BYTES = 256
 
 
 def is_store(path: Path) -> bool:
@@ -101,11 +98,11 @@ def check(
             loss, fault = _check_log(path, links, engine, check_log)
             if loss is not None:
                 report.add(SYNC_MARK_PLACE, loss)
-            elif engine.get(keys.FORMAT) in PREVIOUS_FORMATS:
+            elif engine.get(keys.FORMAT) in ONE_WAY_FORMATS:
                 raise FormatUnknown(
                     f"{path} has the format of an older version: start the node once, which converts it"
                 )
-            reason = why_unreadable(engine)
+            reason = why_unreadable(engine, (STORE_FORMAT, FORMAT_15))
             if reason is not None:
                 report.add(STORE_FORMAT_PLACE, reason)
                 return report
@@ -188,11 +185,11 @@ def _check_ledger(
     try:
         with (
             closing(SortedRevisions(engine, row.number, sorting)) as revisions,
-            SpooledTemporaryFile(
-                _BUCKETS_IN_MEMORY_SIZE_BYTES_MAX, buffering=_BUCKETS_BUFFER_SIZE_BYTES
-            ) as file,
+            scratch_rows() as scratch,
         ):
-            blocks = JournalCheck(engine, report, name, row, ReplayedState(engine, report, name, row, file))
+            blocks = JournalCheck(
+                engine, report, name, row, ReplayedState(engine, report, name, row, scratch)
+            )
             blocks.sorted_revisions = revisions
             check_ledger(blocks, progress)
     except StorageFailed as error:

@@ -1,56 +1,87 @@
-"""fsck, the state map: recomputed from the journal, seal by seal, and compared by bucket."""
+"""fsck, the state map: recomputed from the journal, seal by seal, and compared row by row."""
 
 from __future__ import annotations
 
-import hashlib
-from typing import IO, Final
+import errno
+import sqlite3
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from stele.format.block import Header
-from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, EMPTY, key_hash, pack_row
+from stele.format.state_map import key_hash, pack_row
 from storage import keys, rows
 from storage.check.findings import FsckReport
-from storage.check.fsck_buckets import FiledBuckets
+from storage.disk import differences
 from storage.engine import Engine
+from storage.erased_ranges import under
 from storage.errors import InvariantBroken
-from storage.statemap.buckets import WriteBack
-from storage.statemap.state_map import StateMap
-from storage.statemap.tree import NUMBERS_END, first_of
+from storage.format_upgrade import FORMAT_15, reading_rows
+from storage.map_conversion import build_from_old
+from storage.statemap.nodes import NodeCache, name_of
+from storage.statemap.state_map import SealedRows, StateMap
 
-_NOTHING: Final = b""
-"""Stands for a missing bucket."""
+_SCRATCH_CACHE_SIZE_KIB = 32 << 10
+
+
+class ScratchRows:
+    """The rows of a recomputed state map, in SQLite. They stay in memory until its cache is full."""
+
+    def __init__(self, database: sqlite3.Connection) -> None:
+        self._execute, self._execute_many = database.execute, database.executemany
+        for setting in (
+            "journal_mode = OFF",
+            "synchronous = OFF",
+            f"cache_size = -{_SCRATCH_CACHE_SIZE_KIB}",
+        ):
+            self._execute(f"PRAGMA {setting}")
+        self._execute("BEGIN")
+        self._execute("CREATE TABLE nodes (key BLOB PRIMARY KEY, row BLOB) WITHOUT ROWID")
+
+    def get_many(self, wanted: list[bytes], /) -> list[bytes | None]:
+        found = (self._execute("SELECT row FROM nodes WHERE key = ?", (key,)).fetchone() for key in wanted)
+        return [each and each[0] for each in found]
+
+    def write(self, sealed: SealedRows) -> None:
+        self._execute_many("REPLACE INTO nodes VALUES (?, ?)", zip(sealed.keys, sealed.rows, strict=True))
+        self._execute_many("DELETE FROM nodes WHERE key = ?", zip(sealed.deleted))
+
+    def in_order(self) -> Iterator[tuple[bytes, bytes]]:
+        return self._execute("SELECT key, row FROM nodes ORDER BY key")
+
+    def clear(self) -> None:
+        self._execute("DELETE FROM nodes")
+
+
+@contextmanager
+def scratch_rows() -> Iterator[ScratchRows]:
+    """Rows in a temporary file. Raises OSError if that file fails, which says nothing about the store."""
+    with TemporaryDirectory(prefix="stele-") as folder:
+        try:
+            with closing(sqlite3.connect(Path(folder, "map"), isolation_level=None)) as database:
+                database.execute("PRAGMA page_size = 8192")  # The largest bucket needs no overflow page.
+                yield ScratchRows(database)
+        except sqlite3.OperationalError as error:
+            number = errno.ENOSPC if error.sqlite_errorcode == sqlite3.SQLITE_FULL else errno.EIO
+            raise OSError(number, f"cannot write a temporary file: {error}", folder) from error
 
 
 class ReplayedState:
-    """Recomputes the state map (the Merkle tree of newest revisions) to check its stored leaf buckets.
-
-    The recomputed buckets are in `file`, and the tree takes up to 45 MB. A node writes buckets back lazily,
-    so a stored bucket may be any version since the journal size in `keys.state_written`. `_stored` has the
-    hashes of those versions. The stored buckets plus the journal's later changes must give the newest root,
-    as when a node starts (storage/apply/recovery.py).
-    """
+    """Recomputes a ledger's state map in `scratch`, to check each seal's root and the stored rows."""
 
     def __init__(
-        self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow, file: IO[bytes]
+        self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow, scratch: ScratchRows
     ) -> None:
         self._engine = engine
         self._report = report
         self._name = name
         self._row = row
+        self._scratch = scratch
         self._unsealed: dict[bytes, bytes] = {}
-        self._map = StateMap(engine, row.number, WriteBack())
-        self._written = self._written_size()
-        self._buckets = FiledBuckets(file)
-        self._map.buckets = self._buckets
-        self._stored: dict[int, set[bytes]] = {}
-        self._since_written: dict[bytes, bytes] = {}
+        self._cache = NodeCache(engine.cache_sizes.buckets_size_bytes)
+        self._map = StateMap(scratch, row.number, self._cache)
         self.newest: rows.Sealed | None = None
-
-    def _written_size(self) -> int:
-        stored = self._engine.get(keys.state_written(self._row.number))
-        if stored is not None and len(stored) != rows.U64.size:
-            self._report.add(f"ledger {self._name!r} state written", f"it has {len(stored)} bytes, not 8")
-            return 0
-        return 0 if stored is None else int.from_bytes(stored, "big")
 
     def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None:
         """Adds a revision, which replaces earlier ones of the same key."""
@@ -60,14 +91,8 @@ class ReplayedState:
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
         """Recomputes the state root, and compares it with a seal block's header and its stored summary."""
         self._map.stage(list(self._unsealed.values()))
-        changed = {first_of(node): bucket for node, bucket in self._map.seal(size).items()}
-        if size > self._written:
-            self._since_written |= self._unsealed
-            for first, bucket in changed.items():
-                before = self._buckets.numbered(first)
-                self._stored.setdefault(first, {_digest(before)}).add(_digest(_shown(bucket)))
-        for first, bucket in changed.items():
-            self._buckets.put(first, bucket)
+        self._scratch.write(self._map.seal())
+        self._cache.evict()
         self._unsealed.clear()
         if header.state_root != self._map.root.hex():
             self._report.add(
@@ -79,22 +104,15 @@ class ReplayedState:
         self._report.compare(f"ledger {self._name!r} seal of size {size}", stored, rows.encode(self.newest))
 
     def check_end(self, end: rows.JournalEnd) -> None:
-        """Compares the stored state Merkle tree with the tree recomputed from the journal.
-
-        The recomputed tree is as of the newest seal block. A stored leaf page (bucket) may be older, because
-        buckets are written back lazily. Each bucket that matches no permitted version is added to the report.
-        """
+        """Compares the stored state map with the one that was recomputed up to the newest seal."""
         where = f"ledger {self._name!r}"
         if end.sealed != self.newest:
             self._report.add(f"{where} end of journal", "it does not name the newest seal of the journal")
-        self._check_saved_tree(where)
-        size = 0 if self.newest is None else self.newest.size
-        if self._written > size:
-            self._report.add(
-                f"{where} state written", f"it says {self._written}, but the newest seal is of {size} blocks"
-            )
-        if self._check_buckets(where):
-            self._check_start(where)
+        if self._engine.get(keys.FORMAT) == FORMAT_15:
+            self._check_old_map(where)
+        else:
+            self._check_saved_tree(where)
+            self._check_rows(where)
 
     def _check_saved_tree(self, where: str) -> None:
         """Checks the tree pages saved at a clean shutdown. Gaps are fine: startup then ignores all pages."""
@@ -104,54 +122,21 @@ class ReplayedState:
             if stored is not None:
                 self._report.compare(f"{where} state map, level {level}, page {page}", stored, hashes)
 
-    def _check_buckets(self, where: str) -> bool:
-        """Checks each stored bucket; returns whether all are right."""
-        before = self._report.findings_total
-        prefix = keys.of_ledger(b"S", self._row.number)
-        seen = bytearray(NUMBERS_END)
-        for key, stored in self._engine.scan(prefix, keys.end_of(prefix)):
-            number = int.from_bytes(key[len(prefix) :], "big")
-            if number < NUMBERS_END:
-                seen[number] = True
-            self._check_bucket(f"{where} state bucket {number}", number, stored)
-        for number in self._buckets.numbers():
-            if not seen[number] and _digest(_NOTHING) not in self._stored.get(number, ()):
-                self._report.add(f"{where} state bucket {number}", "the row is missing")
-        return self._report.findings_total == before
+    def _check_rows(self, where: str) -> None:
+        stored = self._engine.walk(*under(keys.of_ledger(keys.STATE_NODES, self._row.number)))
+        for key, found, expected in differences(stored, self._scratch.in_order()):
+            place = f"{where} {name_of(keys.node_of(key) or 1)}"
+            if expected is None:
+                self._report.add(place, "the journal makes no such row")
+            else:
+                self._report.compare(place, found, expected)
 
-    def _check_bucket(self, where: str, number: int, stored: bytes) -> None:
-        expected = self._buckets.numbered(number)
-        earlier = self._stored.get(number)
-        if earlier is not None and _digest(stored) in earlier:
-            return
-        if not expected:
-            self._report.add(where, "the journal makes no such bucket")
-        else:
-            self._report.compare(where, stored, expected)
-
-    def _check_start(self, where: str) -> None:
-        """Checks that the stored state map plus later writes gives the newest root, as startup requires."""
-        found = StateMap(self._engine, self._row.number, WriteBack())
-        expected = EMPTY if self.newest is None else self.newest.state_root
+    def _check_old_map(self, where: str) -> None:
+        """Checks that the buckets of a store that is not converted yet give the newest root."""
+        scratch = self._scratch
+        scratch.clear()
         try:
-            found.load()
-            found.stage(list(self._since_written.values()))
-            found.seal(0 if self.newest is None else self.newest.size)
+            with reading_rows():
+                build_from_old(self._engine, self._name, self._row, scratch, scratch.write, lambda _: None)
         except InvariantBroken as error:
             self._report.add(f"{where} state map", str(error))
-            return
-        if found.root != expected:
-            self._report.add(
-                f"{where} state map",
-                f"its buckets and the blocks from {self._written} on give root {found.root.hex()}, but the "
-                f"newest seal has {expected.hex()}",
-            )
-
-
-def _shown(bucket: bytes) -> bytes:
-    """The bucket as stored, or `_NOTHING` if it is empty: empty buckets are not stored."""
-    return bucket if len(bucket) > BUCKET_HEAD_SIZE_BYTES else _NOTHING
-
-
-def _digest(bucket: bytes) -> bytes:
-    return hashlib.sha256(bucket).digest()

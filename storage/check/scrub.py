@@ -21,8 +21,6 @@ from storage.errors import InvariantBroken
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.journal.tree import TILE_SIZE_BYTES, Tile, split_tile
 from storage.ledger_state import LedgerState
-from storage.statemap.buckets import stored_hash
-from storage.statemap.tree import NUMBERS_END, first_of
 
 
 def check_block(disk: Disk, state: LedgerState, seq: int) -> int:
@@ -94,31 +92,6 @@ def _check_tiles(disk: Disk, state: LedgerState, size: int) -> None:
         if Tile(split_tile(stored)).root != state.tree.node(TILE_HEIGHT * (level + 1), size - 1):
             raise InvariantBroken(f"{where} is not the one that the tree above it was made of")
         level += 1
-
-
-def check_bucket_at(disk: Disk, state: LedgerState, start: int) -> int | None:
-    """Checks the first stored bucket of the state map from number `start` on, and that none was skipped.
-
-    Returns the next `start`, or None if no bucket is left. The expected hash is the one from the bucket's
-    last write to disk, because a newer version may still be in memory.
-    """
-    prefix = keys.of_ledger(b"S", state.number)
-    row = disk.cursor(keys.end_of(prefix)).seek(keys.state_bucket(state.number, start))
-    number = NUMBERS_END if row is None else int.from_bytes(row[0][len(prefix) :], "big")
-    expected = state.map.buckets.stored_from(start)
-    if expected is not None and first_of(expected[0]) < number:
-        raise InvariantBroken(f"state bucket {first_of(expected[0])} is missing")
-    if row is None:
-        return None
-    if expected is None or first_of(expected[0]) != number:
-        raise InvariantBroken(f"state bucket {number} is at an invalid position")
-    try:
-        found = stored_hash(row[1])
-    except IndexError as error:
-        raise InvariantBroken(f"state bucket {number}: {error}") from error
-    if found != expected[1]:
-        raise InvariantBroken(f"state bucket {number} is not the one that was sealed")
-    return number + 1
 
 
 def check_checkpoint(state: LedgerState, size: int, note: str) -> None:

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from stele.format.index_keys import scalars_size_bytes
 from stele.format.index_tree import Bucket, node_of
 from stele.format.limits import HASH_SIZE_BYTES
-from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES, key_hash
+from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, KEY_HASH_BITS, ROW_SIZE_BYTES, key_hash
 from storage import directory, keys
 from storage.engine import Batch
 from storage.errors import StorageError
@@ -22,7 +22,7 @@ from storage.index.provable import NODES
 from storage.journal.blocks import Journal
 from storage.ledger_state import LedgerState, TableState
 from storage.rows import PACKED_TIME_AT, REVISION_HEAD_SIZE_BYTES, Current, decode_current
-from storage.statemap.tree import first_of
+from storage.statemap.nodes import name_of
 from storage.store import Store
 
 _SECONDS_AT = 4
@@ -90,7 +90,6 @@ def _alter_row(store: Store, target: Target) -> Altered:
     stored = store.engine.get(table.current_prefix + target.key.encode())
     if stored is None:
         raise NothingToAlter(f"there is no document {target.key!r}")
-    store.machine.write_back()  # After a crash, some buckets may be in memory only.
     find = _PLACES.get(target.kind)
     if find is None:
         raise NothingToAlter(f"{target.kind!r} is none of {', '.join(KINDS)}")
@@ -143,14 +142,15 @@ def _current(_: Store, __: LedgerState, table: TableState, key: str, current: Cu
 
 def _bucket(store: Store, state: LedgerState, table: TableState, key: str, _: Current) -> _Place:
     hashed = key_hash(state.row.id, table.id, key)
-    number = first_of(state.map.tree.bucket_of(hashed))
-    row = keys.state_bucket(state.number, number)
+    depth = state.map.proof(hashed).bucket_depth
+    node = 1 << depth | int.from_bytes(hashed) >> KEY_HASH_BITS - depth
+    row = keys.state_node(state.number, node)
     starts = range(BUCKET_HEAD_SIZE_BYTES, len(store.engine.get(row) or b""), ROW_SIZE_BYTES)
     own = next((at for at in starts if (store.engine.get(row) or b"").startswith(hashed, at)), None)
     if own is None:
         raise NothingToAlter(f"document {key!r} is not sealed yet")
     version_at = own + HASH_SIZE_BYTES + 7
-    return _Place(f"bucket {number} of the state map: the version of document {key!r}", row, version_at)
+    return _Place(f"{name_of(node)}, a bucket: the version of document {key!r}", row, version_at)
 
 
 def _index(store: Store, _: LedgerState, table: TableState, key: str, __: Current) -> _Place:

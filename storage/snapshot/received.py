@@ -15,6 +15,7 @@ from storage.check.findings import Progress, no_progress
 from storage.directory import Step, nothing
 from storage.engine import RaftRows
 from storage.errors import SnapshotInvalid
+from storage.format_upgrade import upgrade_closed
 from storage.snapshot.outgoing import SnapshotCancelled
 from storage.snapshot.received_changes import write_changes
 from storage.snapshot.received_check import carry_own_rows, check_received
@@ -180,7 +181,7 @@ class ReceivedSnapshot:
         self._close()
 
     def check(self, applied_index: int, cancelled: threading.Event) -> None:
-        """Verifies the received snapshot without changing it. May take long.
+        """Verifies the received snapshot, and converts one of a previous format. May take long.
 
         Raises SnapshotCancelled, SnapshotInvalid if the files are unreadable or do not match the sender's
         digest, and the errors of `check_received` if they are not a valid store.
@@ -202,6 +203,13 @@ class ReceivedSnapshot:
             raise SnapshotCancelled("the node stops")
         if name is None or digest != name.digest:
             raise SnapshotInvalid("a snapshot that was received is not the one that was sent")
+
+        def go_on(_done: int, _at_most: int) -> None:
+            if cancelled.is_set():
+                raise SnapshotCancelled("the node stops")
+
+        # A node with data computes its own state maps.
+        upgrade_closed(files, go_on, with_maps=not self._has_data())
         check_received(files, applied_index)
 
     def complete(
@@ -224,7 +232,6 @@ class ReceivedSnapshot:
         directory.remove(completing)
         has_data = bool(store.machine.ledgers)
         if has_data:
-            store.machine.write_back()  # The checks continue the state maps from the stored buckets.
             store.engine.checkpoint(completing)
         else:
             files.rename(completing)

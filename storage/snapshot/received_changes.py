@@ -27,7 +27,7 @@ from storage.store import Store
 
 _DROPPED_INDEX = encode_progress(IndexProgress("dropped"))
 _PROGRESS_EVERY_ROWS = 4_096
-_OWN_KINDS = (b"K", b"Q", b"V", b"S", b"W")
+_OWN_KINDS = (b"K", b"Q", b"V", keys.STATE_NODES, keys.OLD_BUCKETS, keys.SAVED_TREES)
 """Key prefixes of the rows that are not copied from a snapshot.
 
 They hold the state maps, and the checkpoints and cosignatures (conflicting ones too), which storage cannot

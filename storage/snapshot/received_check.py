@@ -16,12 +16,12 @@ from storage.check.fsck_journal import CheckedJournal
 from storage.command_versions import LATEST_VERSION
 from storage.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
-from storage.format_upgrade import STORE_FORMAT, upgrade_closed
+from storage.format_upgrade import STORE_FORMAT
 from storage.journal.tree import JournalTree
 from storage.ledger_state import LedgerState
 from storage.snapshot.received_rows import RowWriter
 from storage.snapshot.received_rules import check_rules_kept
-from storage.statemap.buckets import WriteBack
+from storage.statemap.nodes import NodeCache
 from storage.store import Store
 
 
@@ -29,13 +29,12 @@ def check_received(path: Path, applied_index: int) -> None:
     """Runs quick consistency checks on the received, closed database in `path`.
 
     The database must be as of Raft entry `applied_index`. Each ledger's last block and newest signed
-    checkpoint must match its journal's Merkle tree. A store of the previous format is converted first.
+    checkpoint must match its journal's Merkle tree.
     `carry_own_rows` loads and checks the rest, before the store replaces this node's.
 
     `steled fsck` recomputes everything; this is what can be done while a cluster waits. Raises FormatUnknown,
     StorageFailed and InvariantBroken.
     """
-    upgrade_closed(path)
     engine = Engine(path, read_only=True)
     try:
         if engine.get(keys.FORMAT) != STORE_FORMAT:
@@ -68,9 +67,8 @@ def carry_own_rows(
     InvariantBroken, StorageFailed, and the errors of `check_rules_kept`.
     """
     _copy_own_values(store.engine, received)
-    write_back = WriteBack()
     # A new node trusts the sender's state maps. On any other node, the checks compute the maps.
-    ledgers = load_without_maps(received) if store.machine.ledgers else load_ledgers(received, write_back)
+    ledgers = load_without_maps(received) if store.machine.ledgers else load_ledgers(received, NodeCache(0))
     _carry_deleted_ids(store, received, ledgers)
     check_rules_kept(store, received, ledgers, continued, progress)
     for name, own in store.machine.ledgers.items():
@@ -84,7 +82,6 @@ def carry_own_rows(
         first_seq = store.machine.ledgers[name].size if name in continued else 0
         _carry_erasures(store, received, state, first_seq)
     # As at a clean stop, so that the next start need not rebuild the state maps.
-    write_back.write_all(received)
     save_trees(received, ledgers.values())
 
 

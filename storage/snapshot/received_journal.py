@@ -13,7 +13,6 @@ from stele.format.block import Header
 from stele.format.merkle import leaf_hash
 from stele.format.state_map import key_hash, pack_row
 from storage import keys, rows
-from storage.apply.recovery import load_map
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.check.fsck import check_ledger, check_store
 from storage.check.fsck_indexes import check_indexes
@@ -21,12 +20,13 @@ from storage.check.fsck_journal import CheckedJournal, JournalCheck, check_genes
 from storage.check.fsck_records import check_sent_records
 from storage.check.fsck_trees import check_trees
 from storage.engine import Engine
+from storage.erased_ranges import under
 from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState, stored_blocks
 from storage.limits import SEAL_SLICE_KEYS
 from storage.snapshot.received_indexes import update_indexes
 from storage.snapshot.received_rows import Refusal, refusing_damage
-from storage.statemap.buckets import WriteBack
+from storage.statemap.nodes import NodeCache
 from storage.statemap.state_map import StateMap
 
 
@@ -50,8 +50,8 @@ def check_whole(received: Engine, found: LedgerState, progress: Progress) -> int
     has not reached yet. Raises RulesViolated, InvariantBroken and StorageFailed.
     """
     batch, report = received.batch(), Refusal()
-    for prefix in (keys.of_ledger(b"S", found.number), keys.state_written(found.number)):
-        batch.delete_range(prefix, keys.end_of(prefix))
+    for kind in (keys.STATE_NODES, keys.SAVED_TREES):
+        batch.delete_range(*under(keys.of_ledger(kind, found.number)))
     received.write(batch)
     journal = JournalCheck(received, report, found.name, found.row, _ContinuedState(received, found, report))
     check_ledger(journal, progress)
@@ -89,7 +89,7 @@ def check_continued(
 class _ContinuedState:
     """Computes the state map of the snapshot's ledger `found` by replaying new blocks onto this node's map.
 
-    Changed buckets are written to the database `received`, which limits memory use.
+    Each seal's rows are written to the database `received`, which limits memory use.
     """
 
     def __init__(self, received: Engine, found: LedgerState, report: FsckReport) -> None:
@@ -98,19 +98,13 @@ class _ContinuedState:
         self._found = found
         self._newest: rows.Sealed | None = None
         self._unstaged: list[bytes] = []
-        self._write_back = WriteBack()
-        self._map = StateMap(received, found.number, self._write_back)
+        self._cache = NodeCache(received.cache_sizes.buckets_size_bytes)
+        self._map = StateMap(received, found.number, self._cache)
 
     def continue_after(self, disk: Engine, own: LedgerState) -> None:
-        """Initialize from `own`, the local ledger: load its state map and the revisions not yet in the map.
-
-        All buckets of that map must be on the disk.
-        """
+        """Initialize from `own`, the local ledger: its state map, and the revisions not yet in the map."""
         self._newest = own.sealed
-        self._map = StateMap(self._received, own.number, self._write_back, own.map.tree.copy())
-        state = LedgerState(own.name, own.row, own.tree, self._map, own.head, own.last_at)
-        state.sealed = own.sealed
-        load_map(disk, state)
+        self._map = StateMap(self._received, own.number, self._cache, own.map.tree.copy())
         for seq, block in stored_blocks(disk, own.number, own.sealed.size if own.sealed else 0, own.size):
             for encoded in block.leaves:
                 leaf = decode_leaf(encoded)
@@ -127,13 +121,14 @@ class _ContinuedState:
 
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
         self._stage()
-        self._map.seal(size)
+        self._map.seal().add_to(batch := self._received.batch())
+        self._received.write(batch)
+        self._cache.evict()
         if header.state_root != self._map.root.hex():
             self._report.add(where, f"state_root is {header.state_root}, not {self._map.root.hex()}")
         self._newest = rows.Sealed(size, root, self._map.root)
         stored = self._received.get(keys.seal(self._found.number, size))
         self._report.compare(f"{where} seal", stored, rows.encode(self._newest))
-        self._write_back.write_excess(self._received)
 
     def check_end(self, end: rows.JournalEnd) -> None:
         if end.sealed != self._newest:
@@ -141,5 +136,4 @@ class _ContinuedState:
                 f"ledger {self._found.name!r} end of journal", "it does not name the newest seal"
             )
         self._map.forget()
-        self._write_back.write_all(self._received)
         self._found.map = self._map

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from storage import directory
 from storage.check.findings import FsckReport
 from storage.check.fsck_trees import DAMAGE
+from storage.disk import differences
 from storage.engine import Engine
 from storage.errors import DiskSpaceShort, RulesViolated
 
@@ -86,19 +87,7 @@ def differing_rows(
 
     `sent` is the received snapshot. The value is None if only `own` has the key. Raises RulesViolated.
     """
-    own_rows = own.walk(start, end)
-    mine = next(own_rows, None)
-    for theirs in sent.walk(start, end):
-        key = theirs[0]
+    for key, _, row in differences(own.walk(start, end), sent.walk(start, end)):
         if key < start:  # Crafted files could otherwise replace a row that is not checked again.
             raise unfounded("its files", "the rows are not in order")
-        while mine is not None and mine[0] < key:
-            yield mine[0], None
-            mine = next(own_rows, None)
-        if mine != theirs:
-            yield theirs
-        if mine is not None and mine[0] == key:
-            mine = next(own_rows, None)
-    while mine is not None:
-        yield mine[0], None
-        mine = next(own_rows, None)
+        yield key, row

@@ -1,6 +1,6 @@
 """Saves a state map's Merkle tree on disk, from a clean stop to the next start.
 
-Rebuilding a tree would read and hash every bucket. A saved tree belongs to one seal (a block that records the
+Rebuilding a full tree takes two seconds. A saved tree belongs to one seal (a block that records the
 map's root), and its row keys include the journal's length at that seal. The next start uses the tree only for
 that seal, checks every hash up to the root, and then deletes the saved copy, which the next seal outdates.
 """
@@ -17,7 +17,7 @@ from storage.statemap.tree import StateTree
 
 
 def save(disk: Disk, number: int, sealed: Sealed, tree: StateTree) -> None:
-    """Saves the tree as of the newest seal of ledger `number`. All its buckets must be on the disk."""
+    """Saves the tree as of the newest seal of ledger `number`."""
     for level, place, page in tree.pages():
         batch = disk.batch()
         batch.put(keys.saved_tree_page(number, sealed.size, level, place), page)
@@ -41,8 +41,8 @@ def read(disk: Rows, number: int, sealed: Sealed) -> StateTree | None:
 def erase(disk: Disk, numbers: Iterable[int]) -> None:
     """Deletes all state map trees that were saved at shutdown for these ledgers, outdated ones included."""
     for number in numbers:
-        batch, written = disk.batch(), keys.state_written(number)
-        found = [key for key, _ in disk.scan(written + b"\0", keys.end_of(written))]
+        batch, prefix = disk.batch(), keys.of_ledger(keys.SAVED_TREES, number)
+        found = [key for key, _ in disk.scan(prefix, keys.end_of(prefix))]
         for key in found:
             batch.delete(key)
         if found:

@@ -1,19 +1,22 @@
 """The state map of one ledger: a Merkle tree of each key's newest revision.
 
 The map is as of the newest seal, the block that records its root, so that proofs always match that root.
-Later revisions wait in `LedgerState.unsealed`, or are staged here. The tree's leaves are buckets of keys.
-Each bucket is one row of the store, in the form that is hashed, keyed by the lowest 20-bit key hash prefix
-that it covers. Buckets below depth 20 are not stored separately. The inner nodes are in memory, and are
-rebuilt from the buckets after an unclean stop (`saved_tree`).
+Later revisions wait in `LedgerState.unsealed`, or are staged here. The upper levels are in memory
+(`StateTree`), and the rest is in rows (`nodes`). A seal's batch has all rows that the seal changes, so the
+store always has exactly the newest seal. Each row that is read is checked against its parent's hash.
+
+The children of node n are 4n to 4n + 3. So `node >> 2` is the parent, `node & 3` the place among its
+children, `node >> 4` the grandparent, and `node & 15` the place among its grandchildren.
 """
 
 from __future__ import annotations
 
-import hashlib
 import struct
 from bisect import bisect_left
-from collections.abc import Iterator, Sequence
-from typing import Final
+from collections import defaultdict
+from collections.abc import Sequence
+from hashlib import sha256
+from typing import Any, Final, NamedTuple, Protocol
 
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.state_map import (
@@ -25,30 +28,30 @@ from stele.format.state_map import (
     EMPTY,
     ROW_SIZE_BYTES,
     StateProof,
-    bucket_head,
     digit,
     is_bucket,
-    node_hash,
     split,
 )
 from storage import keys
-from storage.disk import Disk
-from storage.errors import InvariantBroken
-from storage.rows import U64
-from storage.statemap.buckets import StateBuckets, WriteBack, has_hash, hash_of_stored, merge, stored_hash
-from storage.statemap.tree import (
-    LEVEL_MAX,
-    NODES,
-    NUMBERS_END,
-    SHIFTS,
-    StateTree,
-    first_of,
-    level_of,
+from storage.disk import Batch
+from storage.statemap.nodes import (
+    BUCKET,
+    GRANDCHILD_AT,
+    GROUP_AT,
+    GROUP_SIZE_BYTES,
+    HASH_AT,
+    HEADS,
+    INNER,
+    PAGE_SIZE_BYTES,
+    NodeCache,
+    damaged,
+    hash_of,
+    is_page,
+    lay_out,
 )
+from storage.statemap.tree import StateTree, level_of
 
-_u32 = struct.Struct(">I")
 _REST = ROW_SIZE_BYTES - HASH_SIZE_BYTES
-_HEADS: Final = [bucket_head(BITS_PER_LEVEL * level) for level in range(LEVEL_MAX + 1)]
 _HEAD = BUCKET_HEAD_SIZE_BYTES
 _STAGED_ROWS_MAX: Final = 4 * BUCKET_ROWS_MAX
 """The bucket size up to which rows are inserted in place. Further rows are merged in together later."""
@@ -59,27 +62,54 @@ _hashes_of: Final = {
     for count in range(_STAGED_ROWS_MAX)
 }
 
-_sha256 = hashlib.sha256
+
+class StoredNodes(Protocol):
+    """The reads that a state map needs."""
+
+    def get_many(self, wanted: list[bytes], /) -> list[bytes | None]: ...
+
+
+class SealedRows(NamedTuple):
+    """The rows that a seal puts, and the keys of those that it deletes."""
+
+    keys: list[bytes]
+    rows: list[bytes]
+    deleted: list[bytes]
+
+    def add_to(self, batch: Batch) -> None:
+        put = batch.put
+        for key, row in zip(self.keys, self.rows, strict=True):
+            put(key, row)
+        for key in self.deleted:
+            batch.delete(key)
 
 
 class StateMap:
-    """A ledger's Merkle map from keys to their newest revisions, and the changes staged for its next root."""
+    """A ledger's Merkle map from keys to their newest revisions, and the changes staged for its next root.
 
-    def __init__(self, disk: Disk, number: int, write_back: WriteBack, tree: StateTree | None = None) -> None:
-        """Opens the state map of ledger `number`. `tree` is its tree at the newest seal, if known."""
+    Methods raise InvariantBroken for a damaged row.
+    """
+
+    def __init__(
+        self, disk: StoredNodes, number: int, cache: NodeCache, tree: StateTree | None = None
+    ) -> None:
+        """Opens the state map of ledger `number`. `tree` is its tree at the newest seal, if it has one."""
         self._disk = disk
         self._number = number
+        self._cache = cache
         self.tree = tree or StateTree()
-        self.buckets = StateBuckets(disk, number, self.tree, write_back)
-        # For the next seal: changed buckets by their nodes, and changes of the tree.
-        self._staged: dict[int, bytes] = {}
-        self._changes: dict[int, bytes] = {}
+        self.forget()
+
+    def forget(self) -> None:
+        """Discards the changes that are staged for the next seal."""
+        # By node, the changed buckets as bytes, and the pages above them as bytearrays.
+        self._staged: dict[int, Any] = {}
+        # By level and node, the new hashes that are not in their parents yet.
+        self._changes: defaultdict[int, dict[int, bytes]] = defaultdict(dict)
         # Staged buckets with too many rows, which the seal splits; and further rows of very full ones, kept
         # apart because the bucket would be copied for each.
         self._full: set[int] = set()
         self._more: dict[int, list[bytes]] = {}
-        # By number of depth 20: whether this process has checked the large bucket there.
-        self._checked = bytearray()
         self.staged_rows = 0
         """The number of updates waiting for the next root. Repeated updates of a key count separately."""
 
@@ -87,173 +117,177 @@ class StateMap:
     def root(self) -> bytes:
         return self.tree.root
 
-    def load(self) -> int:
-        """Rebuilds the tree from the stored buckets, unless the constructor was given a filled tree.
-
-        Returns the block at which the caller must start to replay the journal, because the stored buckets may
-        lack its changes. Raises InvariantBroken for a damaged row.
-        """
-        prefix = keys.of_ledger(b"S", self._number)
-        stored = self._disk.get(keys.state_written(self._number))
-        try:
-            if self.root == EMPTY:
-                self.tree.load(self._loaded(len(prefix), self._disk.walk(prefix, keys.end_of(prefix))))
-            size: int = 0 if stored is None else U64.unpack(stored)[0]
-        except (IndexError, struct.error) as error:
-            raise InvariantBroken(
-                f"ledger {self._number}: a row of the state map is damaged; steled fsck names it"
-            ) from error
-        self.buckets.loaded(size)
-        return size
-
-    def _loaded(self, start: int, stored: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[int, bytes]]:
-        for key, bucket in stored:
-            first, hashed = _u32.unpack(key[start:])[0], stored_hash(bucket)
-            level = bucket[1]
-            number = first >> SHIFTS[level]
-            # Under another key it would not be found, though the root is right.
-            if first != number << SHIFTS[level] or first >= NUMBERS_END:
-                raise IndexError("a bucket is at an invalid position")
-            yield NODES[level] | number, hashed
-
     def stage(self, rows: Sequence[bytes]) -> None:
         """Stages packed rows for the next seal; each replaces an older one of its key."""
-        staged, changes = self._staged, self._changes
-        nodes = self.tree.buckets_of(rows)
-        self._fetch(nodes)
+        level = self.tree.top
+        self.staged_rows += len(rows)
+        nodes = self.tree.leaves_of(rows)
+        while nodes:
+            self._fetch(nodes)
+            nodes, rows = self._insert_or_descend(nodes, rows, level)
+            level += 2
+
+    def _insert_or_descend(
+        self, nodes: list[int], rows: Sequence[bytes], level: int
+    ) -> tuple[list[int], list[bytes]]:
+        """Inserts each row whose node is a bucket. Returns the other rows, and their nodes below the pages.
+
+        All pages among `nodes` are at `level`.
+        """
+        staged, changes, touched = self._staged, self._changes, set()
+        deeper, deeper_rows = [], []
+        # The four bits that choose a grandchild lie within these two bytes of a key hash.
+        at, shift = level >> 2, 12 - BITS_PER_LEVEL * (level & 3)
         for node, row in zip(nodes, rows, strict=True):
-            bucket = staged[node]
-            if len(bucket) >= _STAGED_SIZE_BYTES_MAX:
+            found = staged[node]
+            if found[0] == INNER:
+                below = (row[at] << 8 | row[at + 1]) >> shift & 15
+                is_inner = len(found) > GROUP_SIZE_BYTES and found[GROUP_AT[below >> 2]]
+                deeper.append(node << 4 | below if is_inner else node << 2 | below >> 2)
+                deeper_rows.append(row)
+            elif len(found) >= _STAGED_SIZE_BYTES_MAX:
                 self._more.setdefault(node, []).append(row)
-                continue
-            hashes = _hashes_of[len(bucket)](bucket)
-            place = bisect_left(hashes, row)  # A row sorts right after its own key hash.
-            start = end = _HEAD + place * ROW_SIZE_BYTES
-            if place and hashes[place - 1] == row[:HASH_SIZE_BYTES]:
-                start -= ROW_SIZE_BYTES
-            staged[node] = row.join((bucket[:start], bucket[end:]))
-        for node in set(nodes):
+            else:
+                hashes = _hashes_of[len(found)](found)
+                place = bisect_left(hashes, row)  # A row sorts right after its own key hash.
+                start = end = _HEAD + place * ROW_SIZE_BYTES
+                if place and hashes[place - 1] == row[:HASH_SIZE_BYTES]:
+                    start -= ROW_SIZE_BYTES
+                staged[node] = row.join((found[:start], found[end:]))
+                touched.add(node)
+        for node in touched:
             bucket = staged[node]
             if len(bucket) <= BUCKET_SIZE_BYTES_MAX:
-                changes[node] = _sha256(bucket).digest()
+                changes[bucket[1]][node] = sha256(bucket).digest()
             else:
                 self._full.add(node)
-        self.staged_rows += len(rows)
+        return deeper, deeper_rows
 
     def _fetch(self, nodes: list[int]) -> None:
-        """Loads these nodes' buckets into `_staged` for editing. Uncached buckets are read in one batch."""
-        staged, hash_of, missing = self._staged, self.tree.hash_of, []
-        wanted = set(nodes).difference(staged)
-        for node, bucket in zip(wanted, map(self.buckets.kept.get, wanted), strict=True):
-            if bucket is None:
+        """Loads these nodes' rows into `_staged` for editing. Uncached rows are read in one batch."""
+        staged, cached = self._staged, self._cache.rows.get
+        wanted = sorted(set(nodes).difference(staged))
+        missing, missing_keys = [], []
+        for node, key in zip(wanted, keys.state_nodes(self._number, wanted), strict=True):
+            row = cached(key)
+            if row is None:
                 missing.append(node)
+                missing_keys.append(key)
             else:
-                staged[node] = bucket
-        missing.sort()
-        for node, bucket in zip(missing, self.buckets.stored(missing), strict=True):
-            if bucket and _sha256(bucket).digest() == hash_of(node):
-                staged[node] = bucket
+                staged[node] = row if row[0] == BUCKET else bytearray(row)
+        for node, row in zip(missing, self._disk.get_many(missing_keys), strict=True):
+            hashed = self._sealed_hash(node)
+            if not row:
+                if hashed != EMPTY:
+                    raise damaged(self._number, node)
+                staged[node] = HEADS[level_of(node)]
+            elif row[0] == BUCKET and sha256(row).digest() == hashed:
+                staged[node] = row
+            elif is_page(row, hashed):
+                staged[node] = bytearray(row)
             else:
-                staged[node] = self._empty_or_large(node, bucket)
+                raise damaged(self._number, node)
 
-    def _empty_or_large(self, node: int, bucket: bytes | None) -> bytes:
-        """Verifies and returns a bucket that is empty (not stored) or overfull (hashed as a subtree).
+    def _sealed_hash(self, node: int) -> bytes:
+        """A node's hash at the newest seal. The page above the node must be staged."""
+        below_top = (node.bit_length() >> 1) - self.tree.top
+        if below_top <= 0:
+            return self.tree.hash_of(node)
+        page, at = (node >> 2, HASH_AT[node & 3]) if below_top & 1 else (node >> 4, GRANDCHILD_AT[node & 15])
+        hashed: bytes = self._staged[page][at : at + HASH_SIZE_BYTES]
+        return hashed
 
-        A plain SHA-256 does not match the tree in either case. Raises InvariantBroken for a damaged bucket.
-        """
-        head, hashed = _HEADS[level_of(node)], self.tree.hash_of(node)
-        if bucket is None and hashed == EMPTY:
-            return head
-        if bucket is None or not bucket.startswith(head):
-            raise self._damaged(node)
-        if len(bucket) > BUCKET_SIZE_BYTES_MAX:
-            # Hashing such a bucket takes longer than reading it, so it is checked only once.
-            self._checked = self._checked or bytearray(NUMBERS_END)
-            number = first_of(node)
-            if self._checked[number]:
-                return bucket
-            self._checked[number] = 1
-        if not has_hash(bucket, hashed):
-            raise self._damaged(node)
-        return bucket
-
-    def _damaged(self, node: int) -> InvariantBroken:
-        return InvariantBroken(
-            f"ledger {self._number}: state bucket {first_of(node)} is not the one that the newest seal "
-            "commits to"
-        )
-
-    def seal(self, size: int) -> dict[int, bytes]:
-        """Applies the staged changes and updates the root.
-
-        `size` is the journal's length, including the block that will record the new root. Returns the changed
-        buckets by node id. An empty bucket consists of only its header.
-        """
-        staged = self._staged
-        self.buckets.outdate(staged)
-        divided = []
+    def seal(self) -> SealedRows:
+        """Applies the staged changes and updates the root. Write the result in the seal block's batch."""
+        staged, changes = self._staged, self._changes
         for node in self._full:
             bucket = staged.pop(node)
-            level, rows = bucket[1], bucket[_HEAD:]
-            if node in self._more:
-                rows = merge(rows, self._more[node])
-            if level == LEVEL_MAX or is_bucket(rows):
-                # Not split: it is at depth 20, or has few keys that were written many times.
-                staged[node] = bucket = _HEADS[level] + rows
-                self._changes[node] = hash_of_stored(bucket)
-                continue
-            divided.append(node)
-            self.buckets.divided(node, self._divide(level, node, rows))
-        self.tree.seal(self._changes)
-        self.buckets.change(staged, divided, size, self.staged_rows)
+            changes[bucket[1]].pop(node, None)
+            rows = bucket[_HEAD:]
+            self._divide(node, _merged(rows, self._more[node]) if node in self._more else rows)
+        for level in range(max(changes, default=0), self.tree.top, -1):
+            self._hash_into_pages(level)
+        self.tree.seal({node: hashed for each in changes.values() for node, hashed in each.items()})
+        nodes = sorted(staged)  # RocksDB takes rows faster in order.
+        sealed = SealedRows(
+            keys.state_nodes(self._number, nodes),
+            list(map(bytes, map(staged.__getitem__, nodes))),
+            keys.state_nodes(self._number, sorted(self._full.difference(staged))),
+        )
+        self._cache.drop(sealed.deleted)
+        self._cache.update(sealed.keys, sealed.rows)
         self.forget()
-        return staged
+        return sealed
 
-    def _divide(self, level: int, node: int, rows: bytes) -> list[int]:
-        """Splits an overfull bucket recursively, adds the parts to `_staged`, and returns their node ids."""
-        self._changes.pop(node, None)
-        self.tree.set_inner(node)
-        head, into = _HEADS[level + 1], []
-        for child, own in enumerate(split(rows, BITS_PER_LEVEL * level), node * CHILDREN):
-            if level + 1 < LEVEL_MAX and not is_bucket(own):
-                into += self._divide(level + 1, child, own)
-                continue
-            self._staged[child] = bucket = head + own
-            self._changes[child] = hash_of_stored(bucket)
-            into.append(child)
-        return into
+    def _divide(self, node: int, rows: bytes) -> None:
+        """Stages the subtree with these sorted rows in place of the bucket `node`."""
+        level, top = level_of(node), self.tree.top
+        if level < top and not is_bucket(rows):
+            self.tree.set_inner(node)
+            for child, own in enumerate(split(rows, BITS_PER_LEVEL * level), CHILDREN * node):
+                self._divide(child, own)
+            return
+        form = lay_out(node, rows, top, self._staged)
+        self._changes[level][node] = hash_of(form)
+        if not is_bucket(rows) and (level - top) & 1:
+            page, at = self._staged[node >> 2], GROUP_AT[node & 3]
+            page += bytes(PAGE_SIZE_BYTES - len(page))
+            page[at : at + GROUP_SIZE_BYTES] = form
 
-    def forget(self) -> None:
-        """Discards the buffered updates that have not been applied to the Merkle tree."""
-        self._staged, self._changes = {}, {}
-        self._full, self._more = set(), {}
-        self.staged_rows = 0
+    def _hash_into_pages(self, level: int) -> None:
+        """Copies the new hashes of a level into the pages above them, and hashes each parent once."""
+        staged, changed, above = self._staged, self._changes.pop(level, {}), self._changes[level - 1]
+        parents = {node >> 2 for node in changed}
+        if (level - self.tree.top) & 1:
+            for node, hashed in changed.items():
+                at = HASH_AT[node & 3]
+                staged[node >> 2][at : at + HASH_SIZE_BYTES] = hashed
+            for node in parents:
+                above[node] = sha256(staged[node][:GROUP_SIZE_BYTES]).digest()
+        else:
+            for node, hashed in changed.items():
+                at = GRANDCHILD_AT[node & 15]
+                staged[node >> 4][at : at + HASH_SIZE_BYTES] = hashed
+            for node in parents:
+                at = GROUP_AT[node & 3]
+                above[node] = sha256(staged[node >> 2][at : at + GROUP_SIZE_BYTES]).digest()
 
     def proof(self, key_hash: bytes) -> StateProof:
-        """Proves what the map has for a key, or that it has nothing.
-
-        Raises InvariantBroken if the key's stored bucket does not match its hash in the Merkle tree.
-        """
-        node = self.tree.bucket_of(key_hash)
-        level = level_of(node)
-        bucket = self.buckets.at(node) or _HEADS[level]
+        """Proves what the map has for a key at the newest seal, or that it has nothing."""
+        leaf = self.tree.leaf_of(key_hash)
         try:
-            proof = _proof_below(bucket[_HEAD:], level, key_hash)
+            proof = self._proof_below(leaf, key_hash)
         except IndexError:
-            raise self._damaged(node) from None
-        if not bucket.startswith(_HEADS[level]) or proof.top(key_hash) != self.tree.hash_of(node):
-            raise self._damaged(node)
-        return proof._replace(siblings=proof.siblings + self.tree.siblings(node))
+            raise damaged(self._number, leaf) from None
+        if proof.top(key_hash) != self.tree.hash_of(leaf):
+            raise damaged(self._number, leaf)
+        return proof._replace(siblings=proof.siblings + self.tree.siblings(leaf))
+
+    def _proof_below(self, node: int, key_hash: bytes) -> StateProof:
+        """The part of a proof that lies in rows. Raises IndexError if a row is malformed."""
+        level = level_of(node)
+        siblings: list[bytes] = []
+        while (row := self._sealed_row(node) or HEADS[level])[0] == INNER:
+            if len(row) not in (GROUP_SIZE_BYTES, PAGE_SIZE_BYTES):
+                raise IndexError("a page has a wrong size")
+            below = GROUP_AT[digit(key_hash, BITS_PER_LEVEL * level)]
+            for group in (0, below) if len(row) > GROUP_SIZE_BYTES and row[below] else (0,):
+                own = digit(key_hash, BITS_PER_LEVEL * level)
+                others = [group + at for at in HASH_AT if at != HASH_AT[own]]
+                siblings[:0] = [row[at : at + HASH_SIZE_BYTES] for at in others]
+                node, level = CHILDREN * node + own, level + 1
+        if not row.startswith(HEADS[level]):
+            raise IndexError("a bucket has a wrong head")
+        return StateProof(BITS_PER_LEVEL * level, row[_HEAD:], siblings)
+
+    def _sealed_row(self, node: int) -> bytes | None:
+        key = keys.state_node(self._number, node)
+        return self._cache.rows.get(key) or self._disk.get_many([key])[0]
 
 
-def _proof_below(rows: bytes, level: int, key_hash: bytes) -> StateProof:
-    """The part of a proof that lies within a stored bucket. May raise IndexError if `rows` is malformed."""
-    depth = BITS_PER_LEVEL * level
-    below: list[list[bytes]] = []
-    while not is_bucket(rows):
-        children = split(rows, depth)
-        own = digit(key_hash, depth)
-        depth += BITS_PER_LEVEL
-        below.append([node_hash(children[i], depth) for i in range(CHILDREN) if i != own])
-        rows = children[own]
-    return StateProof(depth, rows, [sibling for each in reversed(below) for sibling in each])
+def _merged(rows: bytes, others: list[bytes]) -> bytes:
+    """Merges packed rows with newer ones, which replace older rows of the same key."""
+    starts = range(0, len(rows), ROW_SIZE_BYTES)
+    by_key = {rows[i : i + HASH_SIZE_BYTES]: rows[i : i + ROW_SIZE_BYTES] for i in starts}
+    by_key.update((row[:HASH_SIZE_BYTES], row) for row in others)
+    return b"".join(sorted(by_key.values()))

@@ -1,9 +1,9 @@
-"""The upper nodes of a state map, depths 0 to 20, in memory, as of its newest seal.
+"""The upper levels of a state map, in memory, as of its newest seal.
 
-A node has a level (half its depth) and a number in that level; `NODES[level] | number` has both in one
-integer. The children of node n are 4n to 4n + 3, so one array holds all hashes, and siblings lie side by
-side. The array is an anonymous mapping, which takes memory only where it was written. So the tree of a small
-ledger is small; with rows under all 2^20 nodes at depth 20 it takes 45 MB, however many keys there are.
+A node has a level (half its depth) and a number in that level; its id `4 ** level | number` has both. The
+children of node n are 4n to 4n + 3, so one array holds all hashes, and siblings lie side by side. The array
+is an anonymous mapping, which takes memory only where it was written. So the tree of a small ledger is small,
+and a full tree takes 11 MB, however many keys there are. A *leaf* of this tree is a bucket, or a page.
 """
 
 from __future__ import annotations
@@ -17,27 +17,12 @@ from typing import Final
 
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.state_map import BITS_PER_LEVEL, CHILDREN, EMPTY, INNER_PREFIX
+from storage import limits
 
-LEVEL_MAX: Final = 10
-
-NUMBERS_END: Final = 1 << BITS_PER_LEVEL * LEVEL_MAX
-"""The number of node positions at depth 20, the tree's bottom level in memory: 2^20.
-
-A key's position, its "number of depth 20", is the first 20 bits of its hash.
-"""
-
-SHIFTS: Final = [BITS_PER_LEVEL * (LEVEL_MAX - level) for level in range(LEVEL_MAX + 1)]
-"""`number >> SHIFTS[level]` is the ancestor at `level` of a node at depth 20."""
-
-NODES: Final = [1 << BITS_PER_LEVEL * level for level in range(LEVEL_MAX + 1)]
-"""A marker bit for each level: `NODES[level] | number` is a node's unique id.
-
-So nodes of all levels fit in one dictionary. Using the number of a node's leftmost descendant at depth 20
-would be slower: those numbers are multiples of 4, 16 or 64, which collide in the hash table.
-"""
+NODES: Final = [1 << BITS_PER_LEVEL * level for level in range(limits.STATE_TOP_LEVEL + 1)]
+"""The id of the first node of each level."""
 
 _ROOT = NODES[0]
-_LOWEST_BITS = NUMBERS_END.bit_length()
 _CHILDREN_SIZE_BYTES = CHILDREN * HASH_SIZE_BYTES
 _PAGE_GROUPS = 64
 """The number of inner nodes whose children's hashes are stored in one page when the tree is saved."""
@@ -51,22 +36,12 @@ def level_of(node: int) -> int:
     return (node.bit_length() - 1) // BITS_PER_LEVEL
 
 
-def first_of(node: int) -> int:
-    """The first 20-bit prefix of the key hashes under a node."""
-    return node << _LOWEST_BITS - node.bit_length() ^ NUMBERS_END
-
-
-def end_of(node: int) -> int:
-    """The exclusive end of the 20-bit prefixes of the key hashes under a node."""
-    return first_of(node) + (1 << SHIFTS[level_of(node)])
-
-
 class StateTree:
     """The hashes of a state map's Merkle tree, by node. Unset nodes are empty."""
 
     def __init__(self) -> None:
-        self.buckets = 1
-        """How many nodes are buckets, empty ones too."""
+        self.top = limits.STATE_TOP_LEVEL
+        """The level at which this tree ends, and the pages begin."""
         self._level = 0  # The lowest level so far.
         self._inner = bytearray(1)  # By node above that level: whether it is an inner node.
         self._hashes = _array_for(self._level)
@@ -90,18 +65,17 @@ class StateTree:
 
     def set_inner(self, node: int) -> None:
         """Makes a bucket with too many rows an inner node. Its parent is one already."""
-        if node >= NODES[LEVEL_MAX]:
-            raise IndexError(f"nodes of level {LEVEL_MAX} do not split in memory")
+        if node >= NODES[self.top]:
+            raise IndexError(f"nodes of level {self.top} do not split in memory")
         if node >= len(self._inner):
             self._hashes = self._copied_hashes(self._level + 1)
             self._inner += bytes(2 * NODES[self._level] - len(self._inner))
             self._level += 1
         self._inner[node] = 1
-        self.buckets += CHILDREN - 1
 
     def copy(self) -> StateTree:
         other = StateTree()
-        other.buckets, other._level = self.buckets, self._level
+        other._level = self._level
         other._inner, other._hashes = self._inner.copy(), self._copied_hashes(self._level)
         return other
 
@@ -123,7 +97,7 @@ class StateTree:
             yield range(end, end + width)
 
     def seal(self, changes: dict[int, bytes]) -> None:
-        """Sets the hashes of these buckets, and hashes each node above them once."""
+        """Sets the hashes of these leaves, and hashes each node above them once."""
         hashes = self._hashes
         for node, hashed in changes.items():
             start = node * HASH_SIZE_BYTES
@@ -144,24 +118,26 @@ class StateTree:
             group = INNER_PREFIX + hashes[below : below + _CHILDREN_SIZE_BYTES]
             hashes[start : start + HASH_SIZE_BYTES] = _sha256(group).digest()
 
-    def load(self, buckets: Iterable[tuple[int, bytes]]) -> None:
-        """Fill an empty tree with its buckets, in order, as (node, hash).
+    def load(self, leaves: Iterable[tuple[int, bytes]]) -> None:
+        """Fill an empty tree with its leaves as (node, hash), in the order of their ids.
 
-        Raises IndexError if a bucket's position is invalid, or lies within another bucket.
+        Raises IndexError if an id is invalid, or a leaf lies within another leaf.
         """
-        for node, hashed in buckets:
+        for node, hashed in leaves:
+            if not node.bit_length() & 1:
+                raise IndexError(f"{node} is not the id of a node")
             self._make_room(node)
             self._set(node, hashed)
         for parents in self._parents_of_pages():
             self._hash_inner([node for node in parents if self._inner[node]])
 
     def _make_room(self, node: int) -> None:
-        """Mark a node's ancestors as inner nodes during `load`. Raises IndexError if one is a bucket."""
+        """Mark a node's ancestors as inner nodes during `load`. Raises IndexError if one is a leaf."""
         parent = node >> BITS_PER_LEVEL
         if parent and not (parent < len(self._inner) and self._inner[parent]):
             self._make_room(parent)
             if self.hash_of(parent) != EMPTY:
-                raise IndexError("a bucket overlaps another")
+                raise IndexError("a leaf overlaps another")
             self.set_inner(parent)
 
     def pages(self) -> Iterator[tuple[int, int, bytes]]:
@@ -188,35 +164,23 @@ class StateTree:
                     raise IndexError(f"page {number} of level {level} is not one of this tree")
                 self.set_inner(parent)
                 self._set(parent * CHILDREN, group[len(INNER_PREFIX) :])
-        if self.buckets == 1:
+        if not self._level:
             raise IndexError("there are no pages")
 
-    def buckets_of(self, key_hashes: Iterable[bytes]) -> list[int]:
-        """Find the leaf node (bucket) id for each key hash. Also accepts rows that begin with a key hash."""
+    def leaves_of(self, key_hashes: Iterable[bytes]) -> list[int]:
+        """Find the leaf for each key hash. Also accepts rows that begin with a key hash."""
         inner, lowest, shift = self._inner, NODES[self._level], 32 - BITS_PER_LEVEL * self._level
         found = []
         for (prefix,) in map(_first_u32, key_hashes):
-            # Nearly all buckets are at the two lowest levels, so the search goes upwards.
+            # Nearly all leaves are at the two lowest levels, so the search goes upwards.
             node = lowest | prefix >> shift
             while not inner[node >> BITS_PER_LEVEL] and node != _ROOT:
                 node >>= BITS_PER_LEVEL
             found.append(node)
         return found
 
-    def bucket_of(self, key_hash: bytes) -> int:
-        """The node that is the bucket of a key."""
-        return self.buckets_of([key_hash])[0]
-
-    def bucket_over(self, number: int) -> int:
-        """The node id of the bucket for key hashes whose first 20 bits are `number`."""
-        return self.bucket_of((number << 32 - SHIFTS[0]).to_bytes(4))
-
-    def buckets_below(self, node: int) -> list[int]:
-        """The buckets under an inner node, in the order of their keys."""
-        inner, found = self._inner, []
-        for child in range(node * CHILDREN, (node + 1) * CHILDREN):
-            found += self.buckets_below(child) if child < len(inner) and inner[child] else [child]
-        return found
+    def leaf_of(self, key_hash: bytes) -> int:
+        return self.leaves_of([key_hash])[0]
 
     def siblings(self, node: int) -> list[bytes]:
         """Three hashes a level, from `node` up: the other children of each node above it."""

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from itertools import islice
 
 import pytest
+from storage.statemap.buckets import _size_bytes
 
 from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES
 from storage import keys, limits
@@ -16,7 +17,6 @@ from storage.cache_sizes import CacheSizes
 from storage.check import fsck
 from storage.commands import DropLedger, SetLedger
 from storage.errors import InvariantBroken, StorageFailed
-from storage.statemap.buckets import _size_bytes
 from storage.statemap.state_map import StateMap
 from storage.store import Store
 from tests.storage.check.test_fsck import store_row

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from storage.statemap.buckets import WriteBack, _size_bytes
 
 from chaos.simulation.disk import Fate, SimulatedDisk
 from stele.format import state_map
@@ -18,7 +19,6 @@ from stele.verify.errors import InvalidProof, Malformed, VerificationError
 from stele.verify.state_map import StateRow, verify_state
 from storage import keys, limits
 from storage.cache_sizes import CacheSizes
-from storage.statemap.buckets import WriteBack, _size_bytes
 from storage.statemap.state_map import StateMap
 from tests.storage.driver import Driver
 from tests.storage.near import as_json
