@@ -265,6 +265,9 @@ def move_under_writes(members, release):
     with writing(tree_of(members.release), Path("policy"), map(members.url, members.voters)) as writer:
         for node_id in members.http:
             members.stop(node_id)
+            if release is not None:
+                commands.steled("downgrade", members.root / node_id)
+                run(release, "node.cli.main", f"fsck {members.root / node_id}")
             members.trees[node_id] = release and tree_of(release)
             members.start(node_id)
             if node_id != STANDBY:

@@ -13,6 +13,7 @@ import pytest
 
 from stele.client import BlockingClient
 from storage.check import fsck
+from tests import commands
 from tests.cluster.members import LEDGER, NODE_MODULE, Members
 from tests.releases import V0_5, V0_6, python, tree_of
 from tests.releases.writing import stored_writes, writing
@@ -61,24 +62,49 @@ def lead(members, node_id):
     eventually(leads, f"{node_id} leads")
 
 
-def move(members, writer, tree, order):
+def downgrade(data_dir, tree):
+    commands.steled("downgrade", data_dir)
+    steled(tree, "fsck", data_dir)
+
+
+def start(members, node_id, tree):
+    """Start a stopped node with the code in `tree`."""
+    if tree is not None:
+        downgrade(members.root / node_id, tree)
+    members.trees[node_id] = tree
+    members.start(node_id)
+
+
+def catch_up_by_snapshot(members, node_id, tree):
+    """Follow the manual for a stopped node that needs a snapshot, and is to run the code in `tree`."""
+    if tree is not None:
+        start(members, node_id, tree)
+        eventually(lambda: members.ended(node_id) is not None, "the old node refuses the snapshot")
+        assert "upgrade this node" in members.log(node_id)
+    installed = members.log(node_id).count(INSTALLING)
+    start(members, node_id, None)
+    members.until_whole()
+    assert members.log(node_id).count(INSTALLING) > installed
+    members.stop(node_id)
+
+
+def move(members, writer, tree, order, *, is_emptied=False):
     """Restart each node with the code in `tree`, and let it follow and lead.
 
     The first node needs a snapshot, which only nodes of the other version can send.
     """
     for node_id in order:
         members.stop(node_id)
-        installed = members.log(node_id).count(INSTALLING)
         if node_id == order[0]:
             outgrow(members, node_id)
-        members.trees[node_id] = tree
-        members.start(node_id)
+            if is_emptied:
+                commands.steled("repair", members.root / node_id, "--force")
+            catch_up_by_snapshot(members, node_id, tree)
+        start(members, node_id, tree)
         members.until_whole()
         writer.write_more()
         lead(members, node_id)
         writer.write_more()
-        if node_id == order[0]:
-            assert members.log(node_id).count(INSTALLING) > installed
 
 
 def back_up(members, writer, name):
@@ -96,8 +122,10 @@ def check_restore(backup, tree, writer, policy):
     folder = backup.place.parent
     restored = Members(folder, ids=["n3"])
     restored.trees["n3"] = tree
-    steled(tree, "check-backup", backup.place, "--policy", policy)
-    stele(tree, "backup", "restore", backup.place, folder / "n3")
+    steled(None, "check-backup", backup.place, "--policy", policy)
+    stele(None, "backup", "restore", backup.place, folder / "n3")
+    if tree is not None:
+        downgrade(folder / "n3", tree)
     steled(tree, "recover", "--config", folder / "n3.toml", "--reason", "a fire")
     with restored.running(), BlockingClient(restored.url(restored.settled())) as client:
         ledger = client.ledger(LEDGER)
@@ -126,7 +154,7 @@ def test_a_cluster_moves_forward_back_and_forward_under_writes(release, tmp_path
             move(members, writer, new, ["n0", "n1", "n2"])
             new_backup = back_up(members, writer, "of-new")
             move(members, writer, old, ["n1", "n2", "n0"])
-            move(members, writer, new, ["n0", "n2", "n1"])
+            move(members, writer, new, ["n0", "n2", "n1"], is_emptied=True)
         with BlockingClient(urls) as client:
             assert stored_writes(client.ledger(LEDGER)) == writer.acknowledged()
         for tree in (old, new):

@@ -1,6 +1,7 @@
 """The state machines of the previous release and of this version make the same bytes from the same entries.
 
-Each version has a store. After every kill or clean stop, the versions exchange their stores and continue.
+Each version has a store. After every kill or clean stop, the versions exchange their stores and continue:
+one store is converted, and the other is downgraded.
 """
 
 import random
@@ -12,8 +13,12 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from storage import keys
+from storage import directory, keys
 from storage.commands import decode_group
+from storage.downgrade import downgrade
+from storage.engine import Engine
+from storage.erased_ranges import under
+from storage.format_upgrade import silent
 from storage.store import Store
 from tests.forks import environment_of
 from tests.house.tree import ROOT
@@ -55,10 +60,14 @@ def test_both_versions_make_the_same_bytes_and_open_each_others_stores(seed, tmp
                 :4000
             ]
         for key in sorted(old.rows.keys() | new.rows.keys()):
-            if is_determined(key, run.ending):
+            if is_shared(key):
                 assert new.rows.get(key) == old.rows.get(key), f"row {key} after entry {len(run.steps)}"
-        for report in (old, new):
-            check_state_map(report.rows, main_number, run.ending)
+        check_old_map(old.rows, main_number, run.ending)
+        assert downgrade(stores[1], silent)
+        if run.ending == "close":
+            with closing(Engine(stores[1] / directory.STORE, read_only=True)) as engine:
+                buckets = dict(engine.scan(*under(keys.OLD_BUCKETS)))
+            assert buckets == {key: row for key, row in old.rows.items() if key.startswith(keys.OLD_BUCKETS)}
         stores.reverse()
 
 
@@ -91,16 +100,16 @@ def reported(tree, path, run):
     return report
 
 
-def is_determined(key, ending):
-    """Whether the entries alone determine a row. Each node decides when it writes buckets back."""
-    return key != keys.state_written(keys.ledger_of(key)) and (ending == "close" or not key.startswith(b"S"))
+def is_shared(key):
+    """Whether both formats have a row. They store the state maps differently."""
+    return key != keys.FORMAT and not key.startswith((keys.OLD_BUCKETS, keys.STATE_NODES, keys.SAVED_TREES))
 
 
-def check_state_map(rows, number, ending):
+def check_old_map(rows, number, ending):
     """A kill must leave both stored and dirty buckets, and a clean stop a saved tree."""
     last_seal = max(key for key in rows if key.startswith(keys.of_ledger(b"Z", number)))
     sealed_size = int.from_bytes(last_seal[-8:])
     if ending == "kill":
-        assert 0 < int.from_bytes(rows[keys.state_written(number)]) < sealed_size
+        assert 0 < int.from_bytes(rows[keys.of_ledger(keys.SAVED_TREES, number)]) < sealed_size
     else:
         assert any(key.startswith(keys.saved_tree(number, sealed_size)) for key in rows)

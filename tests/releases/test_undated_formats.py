@@ -72,6 +72,7 @@ def test_a_conversion_resumes_after_a_crash_at_any_write(old, monkeypatch):
                 format_upgrade.upgrade(engine)
             assert engine.get(keys.FORMAT) not in (format_packing.FORMAT_5, format_packing.FORMAT_6)
             assert next(crashes) < 2 * len(expected)
+        format_upgrade.upgrade(engine)  # The last crash has left the old buckets.
         assert dict(engine.scan(*keys.EVERYTHING)) == expected
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from itertools import pairwise
 from pathlib import Path
 
 import msgspec
@@ -14,7 +15,7 @@ from storage.command_versions import LATEST_VERSION
 from storage.commands import Erase
 from storage.engine import Batch, Engine
 from storage.errors import FormatUnknown
-from storage.format_upgrade import STORE_FORMAT, UNCOUNTED_FORMAT, UNTALLIED_FORMATS, upgrade
+from storage.format_upgrade import STORE_FORMAT, UNCOUNTED_FORMAT, UNTALLIED_FORMATS, upgrade, upgrade_closed
 from storage.snapshot.received_check import check_received
 from storage.store import Store
 from tests.releases import DATA
@@ -56,7 +57,8 @@ def test_a_store_of_the_previous_format_is_converted(
     reports: list[tuple[int, int]] = []
     monkeypatch.setattr(format_upgrade, "ROWS_REPORTED", 5)
     upgrade(written.store.engine, lambda done, at_most: reports.append((done, at_most)))
-    assert [done for done, _ in reports] == list(range(0, 5 * len(reports), 5))
+    assert reports[0][0] == 0
+    assert all(later - earlier >= 5 for (earlier, _), (later, _) in pairwise(reports))
     assert len(reports) > 2
     assert all(done <= at_most for done, at_most in reports)
     written.reopen()
@@ -77,13 +79,17 @@ def test_a_store_that_counts_already_is_converted_without_reading_it(
     committed(written.one(written.transact(written.put("cars", "new", {}))))
 
 
-def test_a_snapshot_of_the_previous_format_is_converted(written: Driver, tmp_path: Path) -> None:
+@pytest.mark.parametrize("with_maps", [True, False])
+def test_a_snapshot_of_the_previous_format_is_converted(
+    written: Driver, tmp_path: Path, with_maps: bool
+) -> None:
     applied = written.store.machine.applied_index
     copy = tmp_path / "copy"
     go_back(written.store.engine)
     written.store.engine.checkpoint(copy)
-    check_received(copy, applied)
-    check_received(copy, applied)
+    for _ in range(2):
+        upgrade_closed(copy, with_maps=with_maps)
+        check_received(copy, applied)
 
 
 def test_changed_rows_have_another_format() -> None:

@@ -9,7 +9,6 @@ import sys
 from contextlib import closing
 from pathlib import Path
 from typing import Literal
-from unittest.mock import patch
 
 import msgspec
 
@@ -19,7 +18,8 @@ from storage.engine import Engine
 from storage.store import Store
 
 LIMITS = {"STATE_REDO_MAX": 400}
-"""With these limits, a small ledger writes back some of its buckets between entries."""
+"""With these limits, 0.6.0 writes back some of the buckets of a small ledger between entries."""
+WRITES_BACK = hasattr(limits, "STATE_REDO_MAX")
 
 
 class Step(msgspec.Struct):
@@ -52,7 +52,7 @@ def apply(store, index, step):
     seen = [*machine.apply(index, step.payload), machine.disputes]
     if step.work_ahead:
         machine.work_ahead(machine.ledgers, 1)
-    if step.write_back:
+    if step.write_back and WRITES_BACK:
         machine.write_back()
     for name, state in sorted(machine.ledgers.items()):
         seen += [name, state.tree.root(state.size), store.sealed(name), store.usage(name)]
@@ -85,5 +85,6 @@ def main(path, run):
 if __name__ == "__main__":
     if sizes := sys.modules.get("storage.cache_sizes"):  # 0.5.0 lacks it, and evicts nothing here.
         sizes.CacheSizes.buckets_size_bytes = 100_000
-    with patch.multiple(limits, **LIMITS):
-        main(Path(sys.argv[1]), msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Run))
+    if WRITES_BACK:
+        vars(limits).update(LIMITS)
+    main(Path(sys.argv[1]), msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Run))
