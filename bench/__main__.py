@@ -171,25 +171,31 @@ def growth_command(
     ] = limits.GROWTH_DOCUMENTS,
     seconds: Seconds = limits.GROWTH_SECONDS,
     commit: str | None = None,
+    against: str | None = None,
+    against_up_to: int = limits.GROWTH_AGAINST_DOCUMENTS,
+    fill_only: bool = False,
+    keep_free_gb: float = limits.GROWTH_KEEP_FREE_GB,
     data: Path | None = None,
 ) -> None:
-    """Measure an overwrite, the memory and a start after a kill on one node, as its ledger grows.
+    """Measure writes, the memory and a start after a kill on one node, as its ledger grows.
 
     Parameters
     ----------
     documents: sizes of the ledger, separated by spaces
-    seconds: duration of the warm-up, and of the measurement, at each size
+    seconds: duration of the overwrites' warm-up, and of their measurement, at each size
     commit: measure the node of this commit
-    data: empty folder for the node's data; by default a temporary one under var/
+    against: also measure the node of this commit, or of the checkout in this directory
+    against_up_to: the largest size for that other node
+    fill_only: load the documents, and measure nothing
+    keep_free_gb: stop before less than this much of the disk is free
+    data: folder that keeps the stores, so that a later run continues; by default a temporary one under var/
     """
     sizes = sorted(set(documents))
-    if not sizes or sizes[0] < 1 or sizes[-1] > limits.DOCUMENTS_MAX:
-        raise BenchmarkError(f"--documents takes numbers from 1 to {limits.DOCUMENTS_MAX}")
-
-    def measured(folder: Path) -> None:
-        uvloop.run(growth.run(_compiled(commit, folder), folder.resolve(), sizes, seconds, _show))
-
-    _with_folder(measured, data)
+    if not sizes or sizes[0] < 1 or sizes[-1] > limits.GROWTH_DOCUMENTS_MAX:
+        raise BenchmarkError(f"--documents takes numbers from 1 to {limits.GROWTH_DOCUMENTS_MAX}")
+    plan = growth.Plan(sizes, seconds, commit, against, against_up_to, fill_only, keep_free_gb * 1e9)
+    note = partial(print, file=sys.stderr)
+    _with_folder(lambda folder: uvloop.run(growth.run(plan, folder.resolve(), _show, note)), data)
 
 
 def _compiled(commit: str | None, folder: Path) -> Code:

@@ -12,17 +12,29 @@ from bench.connection import Address, BenchmarkError
 from bench.documents import DOCUMENT_BYTES, OWN_KEY, key
 
 FindLeader = Callable[[], Awaitable[Address]]
+Source = Callable[[int], tuple[bytes, bytes]]
+"""Returns the key and the JSON of the document with a number."""
 
 _DONE = re.compile(rb'\{[^{}]*"done":true[^{}]*\}')
 _ACCEPTED = re.compile(rb'"accepted":(\d+)')
 
 
-def chunk(first: int, lines: int, document: bytes = DOCUMENT_BYTES) -> bytes:
-    """One HTTP chunk (RFC 9112 section 7.1) of documents, with keys from ``first`` on."""
-    keys = [key(number).encode() for number in range(first, first + lines)]
-    body = b"".join(
-        b'{"key":"%b","data":%b}\n' % (each, document.replace(OWN_KEY.encode(), each)) for each in keys
-    )
+def copies_of(document: bytes) -> Source:
+    """Documents with ascending keys and the same contents, apart from OWN_KEY."""
+
+    def numbered(number: int) -> tuple[bytes, bytes]:
+        own = key(number).encode()
+        return own, document.replace(OWN_KEY.encode(), own)
+
+    return numbered
+
+
+_COPIES = copies_of(DOCUMENT_BYTES)
+
+
+def chunk(first: int, lines: int, source: Source = _COPIES) -> bytes:
+    """One HTTP chunk (RFC 9112 section 7.1) of the documents from number ``first`` on."""
+    body = b"".join(b'{"key":"%b","data":%b}\n' % source(number) for number in range(first, first + lines))
     return b"%x\r\n%b\r\n" % (len(body), body)
 
 
@@ -42,13 +54,13 @@ def _cause(errors: ExceptionGroup[Exception]) -> Exception:
 
 
 async def load_stream(
-    address: Address, path: str, load_id: str, first: int, documents: int, document: bytes = DOCUMENT_BYTES
+    address: Address, path: str, load_id: str, first: int, documents: int, source: Source = _COPIES
 ) -> None:
     """Load documents over one stream; raises BenchmarkError unless every one was acknowledged."""
     reader, writer = await asyncio.open_connection(address.host, address.port)
     try:
         async with asyncio.timeout(limits.BULK_TIMEOUT_S), asyncio.TaskGroup() as both:
-            both.create_task(_send(writer, path, load_id, first, documents, document))
+            both.create_task(_send(writer, path, load_id, first, documents, source))
             both.create_task(_count(reader, documents))
     # No except*: before Python 3.11.4 an exception raised inside it is wrapped in another group.
     except TimeoutError:
@@ -60,13 +72,13 @@ async def load_stream(
 
 
 async def _send(
-    writer: asyncio.StreamWriter, path: str, load_id: str, first: int, documents: int, document: bytes
+    writer: asyncio.StreamWriter, path: str, load_id: str, first: int, documents: int, source: Source
 ) -> None:
     head = f"POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: application/x-ndjson\r\n"
     head += f"Idempotency-Key: {load_id}\r\nTransfer-Encoding: chunked\r\n\r\n"
     writer.write(head.encode())
     for offset in range(0, documents, limits.BULK_CHUNK_LINES):
-        writer.write(chunk(first + offset, min(limits.BULK_CHUNK_LINES, documents - offset), document))
+        writer.write(chunk(first + offset, min(limits.BULK_CHUNK_LINES, documents - offset), source))
         await writer.drain()
     writer.write(b"0\r\n\r\n")
     await writer.drain()
@@ -109,26 +121,23 @@ async def load(
     streams: int,
     documents: int,
     first: int = 0,
-    document: bytes = DOCUMENT_BYTES,
+    source: Source = _COPIES,
 ) -> Loaded:
     """Load ``documents`` over parallel streams; timed from the first byte to the last response."""
     share = documents // streams
     began_s = perf_counter()
     resumed = await asyncio.gather(
-        *(
-            _load_until_done(leader, path, first + number * share, share, document)
-            for number in range(streams)
-        )
+        *(_load_until_done(leader, path, first + number * share, share, source) for number in range(streams))
     )
     return Loaded(share * streams, perf_counter() - began_s, sum(resumed))
 
 
-async def _load_until_done(leader: FindLeader, path: str, first: int, documents: int, document: bytes) -> int:
+async def _load_until_done(leader: FindLeader, path: str, first: int, documents: int, source: Source) -> int:
     """Repeat a stream with the same Idempotency-Key until it is complete; returns the number of repeats."""
     load_id = uuid4().hex
     for attempt in range(limits.BULK_ATTEMPTS_MAX):
         try:
-            await load_stream(await leader(), path, load_id, first, documents, document)
+            await load_stream(await leader(), path, load_id, first, documents, source)
         except StreamBroken:
             if attempt + 1 == limits.BULK_ATTEMPTS_MAX:
                 raise

@@ -75,7 +75,12 @@ async def _compare(
                 await throughput.rest([stele])
                 path = f"{LEDGER}/bulk?table={table}"
                 done = await bulk.load(
-                    stele.leader, path, streams=1, documents=documents, first=loaded, document=payload
+                    stele.leader,
+                    path,
+                    streams=1,
+                    documents=documents,
+                    first=loaded,
+                    source=bulk.copies_of(payload),
                 )
                 rates["bulk load"][table] += share * done.documents / done.elapsed_s
             loaded += documents

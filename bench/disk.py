@@ -18,7 +18,7 @@ from storage.store import Store
 _KINDS = {
     b"D": "documents, with all revisions",
     b"B": "blocks",
-    b"S": "state map",
+    keys.STATE_NODES: "state map",
     b"T": "tree of the journal",
     b"C": "newest versions",
     b"I": "idempotency keys",
@@ -79,7 +79,8 @@ def _size_bytes(source: Engine, kind: bytes, path: Path) -> int:
         for key, value in some:
             batch.put(key, value)
         alone.write(batch)
-    alone.rewrite([keys.EVERYTHING])
+    alone.flush()
+    alone.compact(keys.EVERYTHING)
     alone.close()
     size_bytes = sum(file.stat().st_size for file in path.glob("*.sst"))
     shutil.rmtree(path)

@@ -53,6 +53,16 @@ GROWTH_DOCUMENTS: Final = (1_000_000, 5_000_000, 10_000_000)
 GROWTH_SECONDS: Final = 120.0
 GROWTH_CONNECTIONS: Final = 64
 GROWTH_STREAM_DOCUMENTS: Final = 250_000
+GROWTH_DOCUMENTS_MAX: Final = 500_000_000
+GROWTH_AGAINST_DOCUMENTS: Final = 10_000_000
+GROWTH_BULK_SHARE: Final = 5
+GROWTH_BULK_MAX: Final = 1_000_000
+"""The measured bulk load adds a fifth to the ledger, but at most this many documents."""
+GROWTH_OUTGROWN_RATIO: Final = 1.25
+"""A ledger that exceeds a size by more than this factor no longer stands for that size."""
+GROWTH_KEEP_FREE_GB: Final = 15.0
+GROWTH_STEP_SIZE_BYTES: Final = 1_000_000_000
+"""The space that is assumed for one stream or one round of overwrites, with logs and compactions."""
 
 RESPONSE_SIZE_BYTES_MAX: Final = 1 << 20
 SAMPLES_MAX: Final = 20_000_000

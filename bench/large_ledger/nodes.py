@@ -46,8 +46,14 @@ class Node:
         log_key_file: Path,
         node_id: str = "n0",
         ports: tuple[int, int] = (0, 0),
+        *,
+        ends_with_parent: bool = False,
     ) -> None:
-        """`ports` are for HTTP and replication; 0 takes a free port."""
+        """`ports` are for HTTP and replication; 0 takes a free port.
+
+        With `ends_with_parent`, the kernel kills the node when the thread that started it ends.
+        """
+        self._wrapper = ("setpriv", "--pdeathsig", "KILL") if ends_with_parent else ()
         self.code, self.folder, self.log_key_file, self.id = code, folder, log_key_file, node_id
         self.data, self.log = folder / "data", folder / "node.log"
         self._ports = [_reserved_port(each) for each in ports]
@@ -108,7 +114,7 @@ class Node:
         file = self.folder / "steled.toml"
         file.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))
         program = ("-m", "node.cli.main") if clock is None else ("-c", _SERVE_AND_EXPIRE)
-        command = [sys.executable, "-P", *program, "serve", "--config", str(file)]
+        command = [*self._wrapper, sys.executable, "-P", *program, "serve", "--config", str(file)]
         self._process = processes.start(
             command, self.log, environment=self._environment(self.code) | {**(clock or {})}
         )

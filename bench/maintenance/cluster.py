@@ -113,7 +113,7 @@ class Cluster:
             streams=1,
             documents=documents,
             first=await self.documents(table),
-            document=json.dumps(loaded_document(OWN_KEY)).encode(),
+            source=bulk.copies_of(json.dumps(loaded_document(OWN_KEY)).encode()),
         )
 
 

@@ -151,6 +151,7 @@ def test_a_document_takes_less_than_one_and_a_half_times_its_json_on_disk(tmp_pa
     disk.run(500, tmp_path, lines.append)
     figures = {name: [int(each) for each in rest] for name, *rest in (_cells(line) for line in lines[1:])}
     assert min(figures["blocks"]) > 0
+    assert min(figures["state map"]) >= 64  # The two hashes of each document.
     payload = figures["the document itself, as JSON"][0]
     assert max(figures["all"]) < 1.5 * payload
 
