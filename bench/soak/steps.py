@@ -71,6 +71,14 @@ async def rollback(soak: Soak) -> str:
 async def _restart_with(soak: Soak, code: Code) -> str:
     for node in soak.cluster.nodes:
         await soak.stop(node)
+        if code is soak.previous:
+            await node.command(
+                "node.cli.main",
+                "downgrade",
+                node.data,
+                code=soak.current,
+                timeout_s=limits.SOAK_COMMAND_TIMEOUT_S,
+            )
         node.code = code
         await soak.cluster.start(node)
     return f"all nodes run {code.name}"

@@ -123,10 +123,21 @@ def test_the_page_states_the_verdict(tmp_path, failures, verdict):
 
 @pytest.mark.parametrize(("step", "name"), [(steps.upgrade, "new"), (steps.rollback, "old")])
 async def test_each_node_starts_with_the_other_release(tmp_path, step, name):
-    soak, started = imitated(tmp_path, Mock(), Mock()), []
+    soak, started = imitated(tmp_path, AsyncMock(), AsyncMock()), []
     soak.cluster.start.side_effect = lambda node: started.append(node.code.name)
     await step(soak)
     assert started == [name, name]
+
+
+async def test_a_stopped_node_is_downgraded_before_the_previous_release_starts(tmp_path):
+    node, done = AsyncMock(exit_status=0), []
+    soak = imitated(tmp_path, node)
+    soak.cluster.stop.side_effect = lambda _: done.append("stop")
+    node.command.side_effect = lambda _, name, *__, code, **___: done.append((name, code.name))
+    soak.cluster.start.side_effect = lambda _: done.append("start")
+    await steps.upgrade(soak)
+    await steps.rollback(soak)
+    assert done == ["stop", "start", "stop", ("downgrade", "new"), "start"]
 
 
 async def test_a_node_that_has_ended_is_a_failure(tmp_path):
