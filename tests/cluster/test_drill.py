@@ -117,7 +117,7 @@ def test_an_altered_current_row_makes_another_journal_which_the_peers_see(
     [
         ("block", "fsck names the block or tile"),
         ("tile", "fsck names the block or tile"),
-        ("bucket", "fsck names the bucket"),
+        ("bucket", "fsck names the row"),
         ("checkpoint", "but a checkpoint that was signed here begins"),
         ("file", "checksum mismatch"),
     ],

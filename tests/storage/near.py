@@ -12,25 +12,43 @@ from stele.format.state_map import StateProof
 from storage import keys
 from storage.apply import seal as sealing
 from storage.apply.machine import LedgerMachine
-from storage.check.scrub import check_bucket_at
 from storage.commands import Command, CreateLedger, CreateTable, Operation, Seal, Transact, encode_group
+from storage.disk import Disk
 from storage.ledger_state import LedgerState
+from storage.statemap.stored import POSITIONS_END, checked_part, rows_of
 
 LEDGER = "near"
 ID = bytes(range(16))
-# Of depth 20: the first bucket, its neighbours, the last ones, and keys that are far from all of them.
-PREFIXES = [bytes(3), bytes(5), b"\0\0\x10", b"\0\0\x1f\xff", b"\0\1", b"\xff\xff\xff", b"\x40", b""]
+# Keys below several levels of pages, at both ends of the map, and keys that are far from all of them.
+PREFIXES = [bytes(3), bytes(5), b"\0\0\x10", b"\0\0\x1f\xff", b"\0\1", b"\x40", b"", *[b"\xff\xff\xff"] * 3]
 
 
 def near(unsealed: dict[bytes, bytes]) -> list[bytes]:
     """As `storage.apply.seal._packed`, but of hashes near each other: to find such keys would take too
     long."""
-    packed = []
-    for place, row in unsealed.items():
-        hashed = hashlib.sha256(place).digest()
-        prefix = PREFIXES[hashed[31] % len(PREFIXES)]
-        packed.append(prefix + hashed[len(prefix) :] + row[:16] + row[-32:])
-    return packed
+    return [
+        moved_near(hashlib.sha256(place).digest()) + row[:16] + row[-32:] for place, row in unsealed.items()
+    ]
+
+
+def moved_near(hashed: bytes) -> bytes:
+    prefix = PREFIXES[hashed[31] % len(PREFIXES)]
+    return prefix + hashed[len(prefix) :]
+
+
+def stored_nodes(disk: Disk, number: int) -> dict[int, bytes]:
+    """The buckets and pages of a ledger's state map, by node."""
+    prefix = keys.of_ledger(keys.STATE_NODES, number)
+    return {keys.node_of(key): row for key, row in disk.scan(prefix, keys.end_of(prefix))}
+
+
+def scrubbed_buckets(disk: Disk, state: LedgerState) -> list[bytes]:
+    """Scrub a whole state map. Returns the packed rows of each bucket, in the order of their keys."""
+    found, position = [], 0
+    while position < POSITIONS_END:
+        buckets, position = checked_part(disk, state.number, state.map.tree, position)
+        found += map(rows_of, buckets)
+    return found
 
 
 class Replica:
@@ -57,26 +75,16 @@ class Replica:
         """A clean stop, after which only `restart` may follow."""
         self.machine.finish()
 
-    def buckets(self) -> dict[int, bytes]:
-        """As the disk has them, all of them: newest."""
-        self.machine.write_back()
-        return self.stored()
-
     def stored(self) -> dict[int, bytes]:
-        """What the disk has of them."""
-        prefix = keys.of_ledger(b"S", self.state.number)
-        stored = self.disk.scan(prefix, keys.end_of(prefix))
-        return {int.from_bytes(key[len(prefix) :], "big"): bucket for key, bucket in stored}
+        return stored_nodes(self.disk, self.state.number)
 
     def rows(self) -> list[bytes]:
         """Of the map, as the journal makes them."""
         size = 0 if self.state.sealed is None else self.state.sealed.size
-        return near(sealing.revisions_between(self.disk, self.state, 0, size))
+        return near(sealing.revisions_between(self.disk, self.state.row, 0, size))
 
-    def scrub(self) -> None:
-        following: int | None = 0
-        while following is not None:
-            following = check_bucket_at(self.disk, self.state, following)
+    def scrub(self) -> list[bytes]:
+        return scrubbed_buckets(self.disk, self.state)
 
 
 def as_json(proof: StateProof) -> dict[str, object]:

@@ -25,6 +25,7 @@ from storage.format_upgrade import silent
 from storage.snapshot.copy import StoreCopy
 from storage.store import Store
 from tests.node.served import ServedNode
+from tests.storage.near import stored_nodes
 from tests.storage.test_sync_mark import contents
 
 pytestmark = pytest.mark.system
@@ -202,6 +203,20 @@ def test_a_journal_outlives_its_raft_log(node, data, capsys, offset):
         node.ledger("trucks")
         assert node.size("cars") == 2
     assert steled(["fsck", str(data)]) == 0
+
+
+def test_a_rebuild_copies_the_state_map(node, data):
+    with node:
+        assert node.ask("PUT", "/v1/ledgers/cars/tables/cars/documents/k", {}).status == 201
+        assert node.ask("GET", "/v1/ledgers/cars/checkpoint").status == 200
+    with closing(Store.open(data)) as store:
+        number = store.ledger("cars").number
+        before = stored_nodes(store.engine, number)
+    assert before
+    flip(log_tables(data)[0])
+    assert recover(node, "--rebuild-log") == 0
+    with closing(Store.open(data)) as store:
+        assert stored_nodes(store.engine, number) == before
 
 
 @pytest.mark.parametrize("is_readable", [True, False])

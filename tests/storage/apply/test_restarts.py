@@ -17,8 +17,8 @@ from storage.outcomes import Refused
 
 pytestmark = pytest.mark.system
 
-_OWN_KINDS = b"SW"
-"""The state map's buckets, which each replica writes back when it wants to."""
+_OWN_KINDS = b"W"
+"""The trees of the state maps, which a replica saves when it stops."""
 _SMALL_LIMITS = {
     "CONDITION_CHANGES_MAX": 3,
     "CONDITION_SCAN_ROWS_MAX": 2,

@@ -230,7 +230,7 @@ def test_a_changed_bucket_stops_the_next_start(driver: Driver, tmp_path: Path) -
     driver.one(driver.seal())
     driver.store.close()
     engine = Engine(driver.path / directory.STORE)
-    key, rows = next(engine.scan(b"S", b"T"))
+    key, rows = next(engine.scan(b"s", b"t"))
     batch = Batch()
     batch.put(key, rows[:40] + b"\xff" + rows[41:])
     engine.write(batch)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import os
 import random
+import sqlite3
 import subprocess
 import sys
 from pathlib import Path
@@ -14,11 +15,13 @@ import pytest
 
 from stele.format.note import checkpoint_text
 from storage import directory, keys
-from storage.check import fsck
+from storage.cache_sizes import CacheSizes
+from storage.check import fsck, fsck_state
 from storage.commands import Condition
 from storage.engine import Batch, Engine
 from storage.errors import InvariantBroken, NotAStore, StoreInUse
 from storage.journal.checkpoints import Cosignature
+from storage.statemap.nodes import name_of
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
@@ -64,10 +67,24 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_a_sound_store_is_read_in_order_also_with_buckets_on_disk(stopped, monkeypatch):
     kinds, get = [], Engine.get
-    monkeypatch.setattr(fsck, "_BUCKETS_IN_MEMORY_SIZE_BYTES_MAX", 1)
+    monkeypatch.setattr(fsck_state, "_SCRATCH_CACHE_SIZE_KIB", 1)
+    monkeypatch.setattr(CacheSizes, "buckets_size_bytes", 0)
     monkeypatch.setattr(Engine, "get", lambda engine, key: kinds.append(key[:1]) or get(engine, key))
     assert fsck.check(stopped).findings == []
     assert sum(map(kinds.count, (b"C", b"D", b"P"))) < BLOCKS // 10
+
+
+def test_a_full_temporary_disk_is_not_called_damage(stopped, monkeypatch):
+    connect = sqlite3.connect
+
+    class Small(sqlite3.Connection):
+        def executemany(self, *arguments):
+            self.execute("PRAGMA max_page_count = 3")
+            return super().executemany(*arguments)
+
+    monkeypatch.setattr(sqlite3, "connect", lambda *given, **named: connect(*given, **named, factory=Small))
+    with pytest.raises(OSError, match="is full: set TMPDIR"):
+        fsck.check(stopped)
 
 
 def rows_of(path: Path, kind: bytes) -> list[tuple[bytes, bytes]]:
@@ -90,7 +107,7 @@ def store_row(path: Path, key: bytes, value: bytes | None) -> None:
 
 # A refusal is no part of the journal: its free text cannot be recomputed, so flips in it are not all found.
 KINDS = {"J": "journal end", "B": "block", "T": "tile", "U": "use", "C": "current", "D": "revision"}
-KINDS |= {"X": "transaction", "L": "ledger row", "S": "state bucket", "Z": "seal", "P": "index"}
+KINDS |= {"X": "transaction", "L": "ledger row", "s": "state bucket", "Z": "seal", "P": "index"}
 
 
 @pytest.mark.parametrize("kind", KINDS, ids=KINDS.values())
@@ -128,7 +145,7 @@ def test_a_flipped_bit_in_the_end_of_a_journal_stops_the_start(stopped: Path) ->
             store_row(stopped, key, value)
 
 
-@pytest.mark.parametrize("kind", ["J", "B", "T", "U", "C", "D", "X", "S", "Z", "P"])
+@pytest.mark.parametrize("kind", ["J", "B", "T", "U", "C", "D", "X", "s", "Z", "P"])
 def test_a_missing_row_is_found(stopped: Path, kind: str) -> None:
     rows = rows_of(stopped, kind.encode())
     key, value = rows[len(rows) // 2]
@@ -144,7 +161,12 @@ def test_a_row_that_belongs_to_nothing_is_found(stopped: Path) -> None:
     strays = [b"z", b"Mnonsense", keys.block(77, 0), keys.block(1, 10_000), keys.tile(1, 0, 9)]
     by_n = keys.index_entries(1, 1, 3)
     strays += [by_n + b"\x70\x70k3", keys.index_entries(1, 1, 4) + b"\x70k3", keys.index_progress(1, 1, 4)]
-    for key in (*strays, keys.state_bucket(1, 1 << 20), keys.seal(1, 7)):
+    for key in (
+        *strays,
+        keys.state_node(1, 1 << 20),
+        keys.state_node(77, 1),
+        keys.seal(1, 7),
+    ):
         store_row(stopped, key, b"x")
         try:
             assert fsck.check(stopped).findings, key
@@ -172,21 +194,20 @@ def test_the_finding_names_the_document_and_the_byte(stopped: Path) -> None:
 
 
 def test_the_wrong_bucket_is_named(stopped: Path) -> None:
-    key, value = rows_of(stopped, b"S")[7]
+    key, value = rows_of(stopped, b"s")[7]
     store_row(stopped, key, value[:40] + bytes([value[40] ^ 1]) + value[41:])
     try:
         (finding,) = fsck.check(stopped).findings
     finally:
         store_row(stopped, key, value)
-    assert finding.where == f"ledger 'sample' state bucket {int.from_bytes(key[5:], 'big')}"
+    assert finding.where == f"ledger 'sample' {name_of(keys.node_of(key))}"
     assert finding.what == f"byte 40 of {len(value)} is wrong"
 
 
 def test_a_bucket_that_lies_elsewhere_or_is_of_another_level_is_named(stopped: Path) -> None:
-    key, value = next(row for row in rows_of(stopped, b"S") if row[1][1] < 10)
-    number = int.from_bytes(key[5:], "big")
-    named = "ledger 'sample' state bucket"
-    elsewhere = keys.state_bucket(1, number + 1)
+    key, value = rows_of(stopped, b"s")[-1]
+    node = keys.node_of(key)
+    elsewhere = keys.state_node(1, 4 * node)
     store_row(stopped, key, None)
     store_row(stopped, elsewhere, value)
     try:
@@ -195,15 +216,15 @@ def test_a_bucket_that_lies_elsewhere_or_is_of_another_level_is_named(stopped: P
         store_row(stopped, elsewhere, None)
         store_row(stopped, key, value)
     assert found == {
-        f"{named} {number}": "the row is missing",
-        f"{named} {number + 1}": "the journal makes no such bucket",
+        f"ledger 'sample' {name_of(node)}": "the row is missing",
+        f"ledger 'sample' {name_of(4 * node)}": "the journal makes no such row",
     }
     store_row(stopped, key, value[:1] + bytes([value[1] + 1]) + value[2:])
     try:
         (finding,) = fsck.check(stopped).findings
     finally:
         store_row(stopped, key, value)
-    assert finding == (f"{named} {number}", f"byte 1 of {len(value)} is wrong")
+    assert finding == (f"ledger 'sample' {name_of(node)}", f"byte 1 of {len(value)} is wrong")
 
 
 def test_an_altered_checkpoint_is_found(stopped: Path) -> None:

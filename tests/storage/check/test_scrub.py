@@ -6,24 +6,20 @@ import pytest
 
 from stele.format.tiles import TILE_WIDTH
 from storage import keys
-from storage.check.scrub import check_block, check_bucket_at, check_checkpoint
+from storage.check.scrub import check_block, check_checkpoint
 from storage.engine import Batch
 from storage.errors import InvariantBroken
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver
+from tests.storage.near import scrubbed_buckets
 
 
-def scrub(driver: Driver, buckets_min: int = 4) -> None:
+def scrub(driver: Driver) -> None:
     store = driver.store
     state = store.machine.ledgers[LEDGER]
     for seq in range(state.size):
         check_block(store.engine, state, seq)
-    following = check_bucket_at(store.engine, state, 0)
-    buckets = 0
-    while following is not None:
-        buckets += 1
-        following = check_bucket_at(store.engine, state, following)
-    assert buckets >= buckets_min
+    assert len(scrubbed_buckets(store.engine, state)) >= 4
 
 
 def fill(driver: Driver) -> None:
@@ -47,7 +43,7 @@ def flip_tile(driver: Driver, index: int) -> None:
 
 def test_a_sound_store_passes(driver: Driver) -> None:
     fill(driver)
-    scrub(driver, buckets_min=0)  # They are in memory.
+    scrub(driver)
     driver.reopen()
     scrub(driver)
     # What is revised after the newest seal waits for the next one: the buckets are as of the seal.

@@ -21,8 +21,7 @@ def install_in_place(sender_dir, store, progress=no_progress):
 
 
 def replicated_rows(store):
-    """All rows, except those that depend on when a node writes buckets back or learns of a deletion."""
-    store.machine.write_back()
+    """All rows, except those that depend on when a node stops or learns of a deletion."""
     return {key: row for key, row in store.engine.scan(*keys.EVERYTHING) if key[:1] not in b"WY"}
 
 

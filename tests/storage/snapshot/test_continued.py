@@ -319,7 +319,6 @@ def forged_pair(tmp_path: Path, forge: Forge) -> tuple[Driver, Driver]:
     committed(follower.one(follower.seal()))
     leader = leader_of(follower, tmp_path)
     forge(leader)
-    leader.store.machine.write_back()
     return leader, follower
 
 
@@ -578,7 +577,7 @@ def test_an_honest_database_is_installed_and_sound(
 ) -> None:
     with tempfile.TemporaryDirectory() as folder, pytest.MonkeyPatch.context() as patch:
         patch.setattr(CacheSizes, "buckets_size_bytes", 4 * 700)
-        patch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
+        patch.setattr(limits, "STATE_TOP_LEVEL", 0)
         follower = Driver(Path(folder, "follower"))
         follower.one(RequireVersion(STRICT_VERSION))
         follower.one(CreateLedger("other", bytes(16), bytes(16), follower.tick(), "tester", True))
@@ -587,7 +586,6 @@ def test_an_honest_database_is_installed_and_sound(
         keep(leader)
         for step in before:
             take(leader, *step)
-        # Each node writes its buckets back at its own pace.
         for entry in leader.entries if has_ledger else ():
             follower.store.machine.apply(follower.store.machine.applied_index + 1, entry)
         for step in missed:

@@ -153,7 +153,7 @@ def pair(tmp_path):
 
 def test_forged_entries_nodes_and_counts_have_no_effect(pair):
     leader, _ = pair
-    for prefix in (b"P", b"e", b"S", prefix_of(leader) + NODES):
+    for prefix in (b"P", b"e", keys.STATE_NODES, prefix_of(leader) + NODES):
         for key, _ in leader.store.engine.scan(prefix, keys.end_of(prefix)):
             set_row(leader, key, b"forged")
     assert_installed_as_by_the_log(*pair)

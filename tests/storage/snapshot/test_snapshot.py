@@ -17,7 +17,6 @@ import pytest
 
 from stele.format.note import checkpoint_text
 from storage import directory, keys, limits
-from storage.apply import recovery
 from storage.check import fsck
 from storage.engine import RaftRows
 from storage.errors import (
@@ -189,14 +188,11 @@ def test_a_new_node_rebuilds_a_state_map_once(leader, tmp_path):
     snapshots, snapshot = made(leader)
     follower = Driver(tmp_path / "follower")
     received = send(snapshots, snapshot, follower.path)
-    with (
-        patch.object(StateTree, "load", autospec=True, side_effect=StateTree.load) as load,
-        patch.object(recovery, "seal_again", wraps=recovery.seal_again) as seal_again,
-    ):
+    with patch.object(StateTree, "load", autospec=True, side_effect=StateTree.load) as load:
         received.check(snapshot.applied_index, NEVER)
         received.complete(follower.store, own)
         follower.reopen()
-    assert (load.call_count, seal_again.call_count) == (1, 1)
+    assert load.call_count == 1
     assert follower.store.machine.ledgers[LEDGER].map.root == leader.store.machine.ledgers[LEDGER].map.root
     follower.store.close()
     assert fsck.check(follower.path).findings == []
@@ -204,8 +200,7 @@ def test_a_new_node_rebuilds_a_state_map_once(leader, tmp_path):
 
 def test_a_snapshot_with_a_damaged_state_map_is_not_installed(leader, tmp_path):
     leader.one(leader.seal())
-    leader.store.machine.write_back()
-    engine, prefix = leader.store.engine, keys.of_ledger(b"S", number_of(leader))
+    engine, prefix = leader.store.engine, keys.of_ledger(keys.STATE_NODES, number_of(leader))
     batch = engine.batch()
     batch.delete(engine.last(prefix, keys.end_of(prefix))[0])
     engine.write(batch)

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Callable
-
 import pytest
 
 from storage import keys
@@ -17,15 +14,21 @@ from storage.store import Store
 from tests.storage.check.test_fsck import store_row
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.near import Replica, commands_of, near
-from tests.storage.statemap.test_state_damage import DAMAGES, Buckets, served
-from tests.storage.statemap.test_state_dirty import fsck_is_clean, killed, load, root
+from tests.storage.statemap.test_state_damage import (
+    DAMAGES,
+    Damage,
+    damage_with,
+    never_sealed_wrongly,
+    served,
+)
+from tests.storage.statemap.test_state_store import fsck_is_clean, killed, load, root
 
 Rows = dict[bytes, bytes]
 
 
 def saved(disk: Disk, number: int) -> Rows:
-    written = keys.state_written(number)
-    return dict(disk.scan(written + b"\0", keys.end_of(written)))
+    prefix = keys.of_ledger(keys.SAVED_TREES, number)
+    return dict(disk.scan(prefix, keys.end_of(prefix)))
 
 
 @pytest.fixture
@@ -36,7 +39,7 @@ def replica(monkeypatch: pytest.MonkeyPatch) -> Replica:
     for command in commands_of(made, [list(range(200))]):
         made.apply(command)
     made.stop()
-    assert {keys.page_of(key)[0] for key in saved(made.disk, made.state.number)} == set(range(1, 11))
+    assert {keys.page_of(key)[0] for key in saved(made.disk, made.state.number)} == set(range(1, 10))
     return made
 
 
@@ -53,12 +56,7 @@ def test_a_start_after_a_clean_stop_reads_no_bucket(
     replica.restart()
     after = replica.state.map.tree
     assert after is not before
-    assert after.buckets_below(1) == before.buckets_below(1)
-    assert (after.root, after.buckets, list(after.pages())) == (
-        before.root,
-        before.buckets,
-        list(before.pages()),
-    )
+    assert (after.root, list(after.pages())) == (before.root, list(before.pages()))
     assert saved(replica.disk, replica.state.number) == {}
     replica.scrub()
     served(replica)
@@ -129,25 +127,14 @@ def test_fsck_names_a_damaged_page(driver: Driver) -> None:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("damage", DAMAGES, ids=lambda damage: damage.__name__)
-def test_a_bucket_that_was_damaged_meanwhile_is_neither_served_nor_sealed(
-    replica: Replica, damage: Callable[[Buckets], Buckets]
+@pytest.mark.parametrize("damage", DAMAGES.values(), ids=DAMAGES)
+def test_a_row_that_was_damaged_meanwhile_is_neither_served_nor_sealed(
+    replica: Replica, damage: Damage
 ) -> None:
-    """The start does not read it; whoever reads it finds the damage."""
-    batch = replica.disk.batch()
-    for number, bucket in damage(replica.stored()).items():
-        key = keys.state_bucket(replica.state.number, number)
-        batch.put(key, bucket) if bucket else batch.delete(key)
-    replica.disk.write(batch)
+    """A start with a saved tree reads no row, so the first read finds the damage."""
+    damage_with(replica.disk, damage)
     replica.restart()
     served(replica)
-    with pytest.raises(InvariantBroken, match=r"state bucket \d+"):
+    with pytest.raises(InvariantBroken, match="state map node"):
         replica.scrub()
-    before = replica.state.map.root
-    with contextlib.suppress(InvariantBroken):
-        replica.state.map.stage(replica.rows())
-        replica.state.map.seal(replica.state.size)
-        assert replica.state.map.root == before
-    # The node stops at the first such error, and has saved no tree.
-    with pytest.raises(InvariantBroken, match="fsck names"):
-        replica.restart()
+    never_sealed_wrongly(replica)

@@ -9,7 +9,6 @@ from collections.abc import Sequence
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from storage.statemap.buckets import WriteBack, _size_bytes
 
 from chaos.simulation.disk import Fate, SimulatedDisk
 from stele.format import state_map
@@ -17,11 +16,13 @@ from stele.format.state_map import EMPTY, pack_row
 from stele.verify import state_map as verifier
 from stele.verify.errors import InvalidProof, Malformed, VerificationError
 from stele.verify.state_map import StateRow, verify_state
-from storage import keys, limits
-from storage.cache_sizes import CacheSizes
+from storage import limits
+from storage.rows import Sealed
+from storage.statemap.nodes import NodeCache, lay_out
 from storage.statemap.state_map import StateMap
+from storage.statemap.stored import POSITIONS_END, checked_part, load_tree, rows_of
 from tests.storage.driver import Driver
-from tests.storage.near import as_json
+from tests.storage.near import as_json, stored_nodes
 
 HASH = 32
 
@@ -29,13 +30,11 @@ HASH = 32
 class Rows:
     """A map on a disk in memory: `put` a batch of rows, as a seal does."""
 
-    def __init__(self) -> None:
+    def __init__(self, cache_size_bytes: int = 1 << 20) -> None:
         self.disk = SimulatedDisk(random.Random(1), lambda synced, deletes: Fate.DONE)
-        self.write_back = WriteBack()
-        self.map = StateMap(self.disk, 1, self.write_back)
+        self.cache = NodeCache(cache_size_bytes)
+        self.map = StateMap(self.disk, 1, self.cache)
         self.rows: dict[bytes, bytes] = {}
-        self.sealed: list[dict[bytes, bytes]] = []
-        """What each seal put into it: the journal has one block a seal here."""
 
     def put(self, rows: Sequence[bytes]) -> None:
         newest = {row[:HASH]: row for row in rows}
@@ -45,24 +44,18 @@ class Rows:
     def seal(self, newest: dict[bytes, bytes]) -> None:
         """Of what is staged."""
         self.rows |= newest
-        self.sealed.append(newest)
-        self.map.seal(len(self.sealed))
-        self.write_back.write(self.disk)
+        self.map.seal().add_to(batch := self.disk.batch())
+        self.disk.write(batch)
+        self.cache.evict()
 
-    def loaded_again(self) -> Rows:
-        """What a start makes of the disk and of what the journal says besides."""
-        again = Rows()
-        again.disk, again.rows, again.sealed = self.disk, self.rows, list(self.sealed)
-        again.map = StateMap(self.disk, 1, again.write_back)
-        start = again.map.load()
-        missing = {key: row for sealed in self.sealed[start:] for key, row in sealed.items()}
-        again.map.stage(list(missing.values()))
-        again.map.seal(len(self.sealed))
-        return again
+    def restart(self) -> None:
+        """Load the map from its rows, and check its root, as a start after a kill does."""
+        self.cache.drop(list(self.cache.rows))
+        tree = load_tree(self.disk, "sample", 1, Sealed(1, b"", self.map.root))
+        self.map = StateMap(self.disk, 1, self.cache, tree)
 
-    def stored(self) -> dict[bytes, bytes]:
-        prefix = keys.of_ledger(b"S", 1)
-        return dict(self.disk.scan(prefix, keys.end_of(prefix)))
+    def stored(self) -> dict[int, bytes]:
+        return stored_nodes(self.disk, 1)
 
     def proof(self, key_hash: bytes) -> dict[str, object]:
         return as_json(self.map.proof(key_hash))
@@ -113,7 +106,7 @@ def test_any_batches_make_the_root_of_the_definition(batches: list[list[bytes]],
     for batch in batches:
         rows.put(batch)
         assert rows.map.root == state_map.state_root(list(rows.rows.values()))
-        assert rows.loaded_again().map.root == rows.map.root
+        rows.restart()
     for key_hash in [*list(rows.rows)[:10], *others]:
         assert verify_state(rows.proof(key_hash), key_hash, rows.map.root) == rows.expected(key_hash)
 
@@ -141,52 +134,55 @@ def test_what_is_staged_shows_in_the_next_seal_only(
     assert rows.map.root == state_map.state_root(list(rows.rows.values()))
 
 
-@pytest.mark.system
-@settings(deadline=None, max_examples=50)
-@given(_batches, _batches, st.sampled_from([0, 3, 40, 1_000]), st.sampled_from([0, 5, 60, 1_000]))
-def test_the_journal_makes_up_for_what_was_not_written_back(
-    batches: list[list[bytes]], more: list[list[bytes]], kept_max: int, redo_max: int
+@pytest.mark.parametrize("cache_size_bytes", [0, 1 << 20])
+@pytest.mark.parametrize("top", [0, 1, 2, 3, 9])
+def test_roots_proofs_and_rows_follow_the_documents_at_any_depth(
+    monkeypatch: pytest.MonkeyPatch, top: int, cache_size_bytes: int
 ) -> None:
-    """Whatever is on the disk when a node dies, and dies again."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(CacheSizes, "buckets_size_bytes", kept_max * 700)
-        patch.setattr(limits, "STATE_REDO_MAX", redo_max)
-        patch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
-        rows = Rows()
-        for batch in batches:
-            rows.put(batch)
-            assert rows.loaded_again().map.root == rows.map.root
-        rows = rows.loaded_again()
-        for batch in more:
-            rows.put(batch)
-            rows.loaded_again()
-            rows = rows.loaded_again()
-            assert rows.map.root == state_map.state_root(list(rows.rows.values()))
-        rows.write_back.write_all(rows.disk)
-        assert rows.write_back.size_bytes == len(rows.map.buckets.kept) == 0
-        at_once = Rows()
-        at_once.put(list(rows.rows.values()))
-        at_once.write_back.write_all(at_once.disk)
-        assert rows.stored() == at_once.stored()
+    """The key hashes share up to 31 bytes."""
+    monkeypatch.setattr(limits, "STATE_TOP_LEVEL", top)
+    rows, chosen = Rows(cache_size_bytes), random.Random(top + cache_size_bytes)
+    stem = chosen.randbytes(HASH)
+    hashes = [
+        (stem[: chosen.choice((0, 0, 1, 3, 9, 31))] + chosen.randbytes(HASH))[:HASH] for _ in range(300)
+    ]
+    for version, count in enumerate((1, 20, 0, 150, 5, 150, 1, 300)):
+        staged = [row_of(chosen.choice(hashes), version * 1_000 + n) for n in range(count)]
+        rows.map.stage(staged[: count // 2])
+        rows.map.stage(staged[count // 2 :])
+        for key_hash in chosen.sample(hashes, 10):
+            assert verify_state(rows.proof(key_hash), key_hash, rows.map.root) == rows.expected(key_hash)
+        rows.seal({row[:HASH]: row for row in staged})
+        assert rows.map.root == state_map.state_root(list(rows.rows.values()))
+        laid_out: dict[int, bytes | bytearray] = {}
+        lay_out(1, b"".join(sorted(rows.rows.values())), top, laid_out)
+        assert rows.stored() == laid_out
+        if version % 3 == 0:
+            rows.restart()
+    assert max(rows.map.proof(each).bucket_depth for each in hashes) > 248
+    position, scrubbed = 0, []
+    while position < POSITIONS_END:
+        buckets, position = checked_part(rows.disk, 1, rows.map.tree, position)
+        scrubbed += map(rows_of, buckets)
+    assert b"".join(scrubbed) == b"".join(sorted(rows.rows.values()))
 
 
-def test_dirty_buckets_are_few_and_not_old(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In the end: each entry writes back a share of what is too much."""
-    monkeypatch.setattr(CacheSizes, "buckets_size_bytes", 200 * 700)
-    monkeypatch.setattr(limits, "STATE_REDO_MAX", 2_000)
-    monkeypatch.setattr(limits, "STATE_WRITE_BACK_MIN", 8)
-    rows, chosen = Rows(), random.Random(9)
-    hashes = [chosen.randbytes(HASH) for _ in range(6_000)]
-    for version in range(2):
-        for start in range(0, len(hashes), 50):
-            rows.put([row_of(each, version) for each in hashes[start : start + 50]])
-            assert rows.write_back.size_bytes == _size_bytes(rows.map.buckets.kept.values())
-            assert rows.write_back.size_bytes <= (200 + 8 * 50) * 700
-    # One bucket that changes all the time does not keep the start of a ledger from getting old.
-    for version in range(3_000):
-        rows.put([row_of(hashes[0], version)])
-    assert len(rows.map.buckets.kept.keys() - rows.map.buckets.clean) == 1
-    assert len(rows.sealed) - 3_000 < StateMap(rows.disk, 1, WriteBack()).load() < len(rows.sealed)
+@pytest.mark.parametrize("top", [0, 1, 9])
+def test_a_second_seal_in_one_batch_finds_the_rows_of_the_first(
+    monkeypatch: pytest.MonkeyPatch, top: int
+) -> None:
+    """The cache has no room, and the disk has neither seal yet."""
+    monkeypatch.setattr(limits, "STATE_TOP_LEVEL", top)
+    rows, at_once, drawn = Rows(cache_size_bytes=0), Rows(), near(1, 300)
+    at_once.put(drawn)
+    rows.put(drawn[::30])
+    assert not rows.cache.rows
+    batch = rows.disk.batch()
+    for part in (drawn[::2], drawn[1::2]):
+        rows.map.stage(part)
+        rows.map.seal().add_to(batch)
+    rows.disk.write(batch)
+    assert (rows.map.root, rows.stored()) == (at_once.map.root, at_once.stored())
 
 
 @pytest.mark.parametrize("count", [11, 12, 13, 300, 2_000])

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES, state_root
+from stele.format.state_map import state_root
 from stele.verify.state_map import StateReplay
 from storage import limits
 from storage.apply import seal as sealing
@@ -23,21 +23,28 @@ _way = st.lists(st.tuples(st.integers(1, 5), st.booleans(), st.booleans()), min_
 
 
 @settings(deadline=None, max_examples=40)
-@given(_steps, _way, st.sampled_from([1, 30, limits.UNSEALED_KEYS_KEPT_MAX]), st.sampled_from([0, 8, 1_000]))
+@given(
+    _steps,
+    _way,
+    st.sampled_from([1, 30, limits.UNSEALED_KEYS_KEPT_MAX]),
+    st.sampled_from([0, 8, 1_000]),
+    st.sampled_from([0, 2, 9]),
+)
 def test_every_way_to_a_seal_stores_the_same_bytes(
-    steps: list[list[int]], way: list[tuple[int, bool, bool]], unsealed_max: int, kept_max: int
+    steps: list[list[int]], way: list[tuple[int, bool, bool]], unsealed_max: int, kept_max: int, top: int
 ) -> None:
     """One command an entry, or several with their seals; ahead of the seal or in it; after a restart."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(sealing, "_packed", near)
-        leader, other = Replica(), Replica()
+        patch.setattr(limits, "STATE_TOP_LEVEL", top)
+        leader = Replica()
         commands = []
         for command in commands_of(leader, steps):
             commands.append(command)
             leader.apply(command)
         patch.setattr(limits, "UNSEALED_KEYS_KEPT_MAX", unsealed_max)
         patch.setattr(CacheSizes, "buckets_size_bytes", kept_max * 700)
-        patch.setattr(limits, "STATE_WRITE_BACK_MIN", 1)
+        other = Replica()
         at = turn = 0
         while at < len(commands):
             count, ahead, restarts = way[turn % len(way)]
@@ -51,17 +58,14 @@ def test_every_way_to_a_seal_stores_the_same_bytes(
 
 
 def compare(leader: Replica, other: Replica) -> None:
-    root, stored, rows = leader.state.map.root, leader.buckets(), leader.rows()
+    root, stored, rows = leader.state.map.root, leader.stored(), leader.rows()
     assert other.state.map.root == root
-    assert other.buckets() == stored
+    assert other.stored() == stored
     assert state_root(rows) == root
     replay = StateReplay(ID.hex())
     replay.restore(b"".join(rows))
     assert replay.root() == root
-    packed = b"".join(bucket[BUCKET_HEAD_SIZE_BYTES:] for _, bucket in sorted(stored.items()))
-    assert len(packed) == len(rows) * ROW_SIZE_BYTES
-    assert packed == b"".join(sorted(rows))
     for replica in (leader, other):
-        replica.scrub()
+        assert b"".join(replica.scrub()) == b"".join(sorted(rows))
         replica.restart()
         assert replica.state.map.root == root
