@@ -161,12 +161,7 @@ def test_a_row_that_belongs_to_nothing_is_found(stopped: Path) -> None:
     strays = [b"z", b"Mnonsense", keys.block(77, 0), keys.block(1, 10_000), keys.tile(1, 0, 9)]
     by_n = keys.index_entries(1, 1, 3)
     strays += [by_n + b"\x70\x70k3", keys.index_entries(1, 1, 4) + b"\x70k3", keys.index_progress(1, 1, 4)]
-    for key in (
-        *strays,
-        keys.state_node(1, 1 << 20),
-        keys.state_node(77, 1),
-        keys.seal(1, 7),
-    ):
+    for key in (*strays, keys.state_node(1, 1), keys.state_node(77, 1), keys.seal(1, 7)):
         store_row(stopped, key, b"x")
         try:
             assert fsck.check(stopped).findings, key

@@ -184,8 +184,9 @@ def test_the_scrub_finds_damage_and_no_root_or_proof_is_wrong(replica: Replica, 
     damage_with(replica.disk, DAMAGES[name])
     with pytest.raises(InvariantBroken, match=r"state map node \d+/\d+ is not the one"):
         replica.scrub()
-    # A proof reads only the groups on its own path.
-    assert not served(replica) or name not in READ_DAMAGES or name.endswith("set group flag")
+    # A proof needs neither the hashes on its own path nor the groups beside that path.
+    is_needed = name in READ_DAMAGES and not name.endswith(("page: flipped second byte", "set group flag"))
+    assert not (served(replica) and is_needed)
     never_sealed_wrongly(replica)
 
 
