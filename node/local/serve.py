@@ -8,7 +8,7 @@ import signal
 import socket
 import time
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 
@@ -24,11 +24,22 @@ from node.config import Config
 from node.fatal import REBUILD_ADVICE
 from node.local.preparing import COSIGNER_KEY, HERE, LOG_KEY, finish, make_private, prepare
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from stele.local.folder import KEYS, LOG, POLL_S, START_TIMEOUT_S, USERS, Identity, locked, socket_path
+from stele.local.folder import (
+    KEYS,
+    LOG,
+    POLL_S,
+    START_TIMEOUT_S,
+    USERS,
+    Identity,
+    converting,
+    locked,
+    socket_path,
+)
 from stele.wire.errors import FolderUnusable
 from storage import directory
 from storage.clean_end import record_clean_end
 from storage.errors import InvariantBroken, StoreDamaged, StoreRemoved
+from storage.format_upgrade import PREVIOUS_FORMATS, format_of
 
 IDLE_S = 3.0
 """How long the node waits for another user, such as the next command of a script."""
@@ -157,8 +168,16 @@ def _inodes() -> list[int]:
 
 def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], None]) -> None:
     """Run the node of the working directory. The text of any error is for the user who started it."""
+    starting = ExitStack()
+
+    def report_ready() -> None:
+        on_ready()
+        starting.close()
+
     try:
         identity = prepare(folder, new_ledger, convert)
+        if identity.policy and format_of(Path(directory.STORE)) in PREVIOUS_FORMATS:
+            starting.enter_context(converting(folder))
         _log_to_file()
         if identity.policy:
             make_private()
@@ -172,7 +191,7 @@ def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], No
             disk_reserve_mib=limits.DISK_RESERVE_MIB_MIN,
             log_level="warning",
         )
-        uvloop.run(run(config, partial(LocalNode, folder, identity, on_ready)))
+        uvloop.run(run(config, partial(LocalNode, folder, identity, report_ready)))
     except SigningKeyInvalid as error:
         _log.error("a key is unusable", error=str(error))
         raise FolderUnusable(

@@ -5,6 +5,8 @@ from __future__ import annotations
 import fcntl
 import os
 import stat
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
@@ -19,7 +21,7 @@ USERS = "users"
 LOG = "node.log"
 
 START_TIMEOUT_S = 60.0
-"""How long a client waits for the folder's server process to start up or shut down."""
+"""How long a client waits for the folder's server process to start up or shut down, unless it converts."""
 POLL_S = 0.01
 
 READY = b"ready"
@@ -67,6 +69,38 @@ def locked(folder: int, name: str, *, shared: bool) -> int | None:
         os.close(descriptor)
         return None
     return descriptor
+
+
+@contextmanager
+def _keys_locked(folder: int, mode: int) -> Iterator[None]:
+    descriptor = os.open(KEYS, os.O_RDONLY, dir_fd=folder)
+    try:
+        fcntl.flock(descriptor, mode)
+        yield
+    finally:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)  # A forked child must not keep the lock.
+        os.close(descriptor)
+
+
+@contextmanager
+def converting(folder: int) -> Iterator[None]:
+    """Tell clients that the node converts its store, so that they wait longer. Raises OSError.
+
+    The sign is a lock on the keys' subfolder, which a killed node cannot leave behind.
+    """
+    with _keys_locked(folder, fcntl.LOCK_EX):
+        yield
+
+
+def is_converting(folder: int) -> bool:
+    """Whether a node converts the folder's store. Raises OSError."""
+    try:
+        with _keys_locked(folder, fcntl.LOCK_SH | fcntl.LOCK_NB):
+            return False
+    except BlockingIOError:
+        return True
+    except FileNotFoundError:
+        return False
 
 
 def socket_path(folder: int) -> Path:

@@ -17,7 +17,15 @@ from importlib import import_module
 
 from stele import __version__
 from stele.common.extras import install_advice
-from stele.local.folder import POLL_S, READY, START_TIMEOUT_S, locked, read_identity, socket_path
+from stele.local.folder import (
+    POLL_S,
+    READY,
+    START_TIMEOUT_S,
+    is_converting,
+    locked,
+    read_identity,
+    socket_path,
+)
 from stele.wire.errors import FolderUnusable
 
 _CHECK = "node.api.edge.aiohttp_check"
@@ -37,7 +45,9 @@ def _wins_lock(folder: int) -> bool:
             # The node of an emptied folder is about to stop.
             if read_identity(folder) and probe.connect_ex(str(socket_path(folder))) == 0:
                 return False
-        if time.monotonic() > deadline_s:
+        if is_converting(folder):
+            deadline_s = time.monotonic() + START_TIMEOUT_S
+        elif time.monotonic() > deadline_s:
             raise FolderUnusable(
                 f"another process has locked it, and does not serve at {socket_path(folder)}. If that "
                 "process has another /tmp, as in a container, give both the same STELE_SOCKET_DIR"

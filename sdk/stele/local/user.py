@@ -166,14 +166,14 @@ class FolderUser:
 
     async def _start(self, new_ledger: str = "", convert: bool = False) -> None:
         """Run the launcher until it reports that a node serves."""
-        folder, timeout_s = self._opened(), None if convert else 2 * files.START_TIMEOUT_S
+        folder = self._opened()
         command = module_command(
             "stele.local.launcher", str(folder), new_ledger, "convert" if convert else ""
         )
         for _ in range(_STARTS_MAX):
             # Not a pipe, because the node outlives its reader. /tmp may be read-only.
             with tempfile.TemporaryFile(dir=files.socket_path(folder).parent) as output:
-                report = await _report_of(command, folder, output.fileno(), timeout_s)
+                report = await _report_of(command, folder, output.fileno())
                 if report == files.READY:
                     return
                 if report:
@@ -190,18 +190,26 @@ class FolderUser:
         )
 
 
-async def _report_of(command: list[str], folder: int, output: int, timeout_s: float | None) -> bytes | None:
+async def _report_of(command: list[str], folder: int, output: int) -> bytes | None:
     """Run a server's start command and return its status message: b"" if it died, None on timeout."""
     own, theirs = socket.socketpair()
     with own, theirs, _launch(command, folder, theirs, output) as child:
         theirs.close()
         own.setblocking(False)
-        reading = asyncio.get_running_loop().sock_recv(own, _REPORT_SIZE_BYTES_MAX)
+        reading = asyncio.create_task(asyncio.get_running_loop().sock_recv(own, _REPORT_SIZE_BYTES_MAX))
         try:
-            return await asyncio.wait_for(reading, timeout_s)
-        except TimeoutError:
-            child.kill()  # Leaving the block waits for it.
-            return None
+            may_wait = True
+            while may_wait:  # A conversion takes as long as the store's size requires.
+                may_wait = files.is_converting(folder)
+                await asyncio.wait([reading], timeout=2 * files.START_TIMEOUT_S)
+                if reading.done():
+                    return reading.result()
+                may_wait = may_wait or files.is_converting(folder)
+        finally:
+            reading.cancel()
+            await asyncio.wait([reading])  # The loop must stop watching the socket before it is closed.
+        child.kill()  # Leaving the block waits for it.
+        return None
 
 
 def _launch(command: list[str], folder: int, report: socket.socket, output: int) -> subprocess.Popen[bytes]:

@@ -1,0 +1,73 @@
+"""Clients wait for the conversion of a folder's store, however long it takes."""
+
+import os
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import stele
+from stele.local import folder as files
+from stele.local import launcher
+from stele.wire.errors import FolderUnusable
+from tests.commands import steled
+from tests.local.processes import wait_for_end
+from tests.waiting import eventually
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def folder(books):
+    """The descriptor of an unused folder with the format of 0.6.0."""
+    with stele.open(books) as ledger:
+        ledger.create_table("cars")
+        ledger.put("cars", "a", {"n": 1})
+    wait_for_end(books)
+    umask = os.umask(0o022)
+    steled("downgrade", books)
+    os.umask(umask)
+    descriptor = files.open_folder(books)
+    yield descriptor
+    os.close(descriptor)
+
+
+def read(books):
+    with stele.open(books) as ledger:
+        return ledger.get("cars", "a").data
+
+
+def test_a_node_shows_a_conversion_until_it_serves(books, folder):
+    log = books / files.LOG
+    log.unlink()
+    os.mkfifo(log)  # The node waits until its log has a reader.
+    with ThreadPoolExecutor(1) as thread:
+        reading = thread.submit(read, books)
+        try:
+            eventually(lambda: files.is_converting(folder), "the node converts")
+        finally:
+            reader = os.open(log, os.O_RDONLY | os.O_NONBLOCK)
+        assert reading.result() == {"n": 1}
+        assert not files.is_converting(folder)
+    os.close(reader)
+
+
+def test_only_a_conversion_extends_the_timeout_of_a_start(books, folder, monkeypatch):
+    read(books)  # Afterwards no node needs the lock that this test takes.
+    wait_for_end(books)
+    monkeypatch.setattr(files, "START_TIMEOUT_S", 0.001)
+    with pytest.raises(FolderUnusable, match="timed out"):
+        read(books)
+    wait_for_end(books)
+    with files.converting(folder):
+        assert read(books) == {"n": 1}
+
+
+def test_a_second_client_waits_for_the_conversion(folder, monkeypatch):
+    monkeypatch.setattr(launcher, "START_TIMEOUT_S", -1)
+    answers = [True, True, False]
+    monkeypatch.setattr(launcher, "is_converting", lambda _: answers.pop(0))
+    lock = files.locked(folder, os.curdir, shared=False)
+    with pytest.raises(FolderUnusable, match="another process has locked it"):
+        launcher._wins_lock(folder)
+    os.close(lock)
+    assert not answers
