@@ -555,10 +555,14 @@ class Engine:
         RocksDB releases its lock only once nothing refers to the database, so all handles are deleted.
         """
         self.raft_rows.close()
-        if not self._is_cancelled:  # Closing flushes first, which fails then.
-            for each in (self._raft, *reversed(self._state_families)):
-                each.close()
-        del self._raft, self._raft_handle, self._map, self._database
+        try:
+            if not self._is_cancelled:  # Closing flushes first, which fails then.
+                for each in (self._raft, *reversed(self._state_families)):
+                    each.close()
+        except Exception as error:
+            raise failure("cannot close", error) from error
+        finally:
+            del self._raft, self._raft_handle, self._map, self._database
 
 
 def _number(family: Rdict, name: str) -> int:

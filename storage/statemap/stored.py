@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from hashlib import sha256
 from typing import Final
 
-from stele.format.state_map import BITS_PER_LEVEL, BUCKET_HEAD_SIZE_BYTES, BUCKET_PREFIX, EMPTY
+from stele.format.state_map import BITS_PER_LEVEL, BUCKET_HEAD_SIZE_BYTES, BUCKET_PREFIX, CHILDREN, EMPTY
 from storage import keys
 from storage.disk import Disk
 from storage.errors import InvariantBroken
@@ -81,6 +81,12 @@ def checked_part(
         raise damaged(number, node) from None
     if hash_of(form) != tree.hash_of(node) or stored != expected:
         raise damaged(number, node)
+    # The inner nodes above a subtree have no rows. Each is checked with its first subtree.
+    above = node
+    while above % CHILDREN == 0:
+        above //= CHILDREN
+        if disk.get(keys.state_node(number, above)) is not None:
+            raise damaged(number, above)
     return buckets, (node + 1 << POSITION_BITS - BITS_PER_LEVEL * level_of(node)) - POSITIONS_END
 
 

@@ -117,6 +117,7 @@ READ_DAMAGES: dict[str, Damage] = {
 
 DAMAGES: dict[str, Damage] = READ_DAMAGES | {
     "upper bucket: stray child": changing(BUCKETS["upper bucket"], lambda node, row: {4 * node: row}),
+    "upper bucket: stray parent": changing(BUCKETS["upper bucket"], lambda node, row: {node >> 2: row}),
     "deep bucket: stray child": changing(BUCKETS["deep bucket"], lambda node, row: {4 * node: row}),
     "deep page: stray row of an inner child": changing(
         PAGES["deep page"], lambda node, row: {4 * node + GROUP_AT.index(group_of(row, is_inner=True)): row}
@@ -214,7 +215,7 @@ def test_a_start_finds_damage_in_what_it_hashes(replica: Replica, name: str) -> 
 
 
 def test_a_start_finds_a_stray_row_above_the_buckets(replica: Replica) -> None:
-    damage_with(replica.disk, changing(BUCKETS["upper bucket"], lambda node, row: {node >> 2: row}))
+    damage_with(replica.disk, DAMAGES["upper bucket: stray parent"])
     with pytest.raises(InvariantBroken, match="fsck names"):
         replica.restart()
 
