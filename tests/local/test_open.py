@@ -15,7 +15,7 @@ import stele
 from stele.client import BlockingClient, FolderUnusable, Invalid, OutcomeUnknown, Rollback, VerificationFailed
 from storage import keys
 from storage.engine import Batch, Engine
-from storage.format_upgrade import has_previous_format
+from storage.format_upgrade import format_of
 from tests.commands import stele as command
 from tests.local.processes import end_node, nodes_in, wait_for_end
 from tests.platforms import imitating
@@ -142,7 +142,7 @@ def test_a_folder_never_begins_empty_or_converts_unasked(books):
     engine.close()
     with pytest.raises(FolderUnusable, match="convert=True"):
         stele.open(books)
-    assert has_previous_format(books / "store")
+    assert format_of(books / "store") == b"stele-store-14"
     assert read(books, convert=True).data == {"amount": 120}
 
 

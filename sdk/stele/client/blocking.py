@@ -356,7 +356,7 @@ class BlockingClient(Bridged):
             typed=typed,
             batch_writes=batch_writes,
         )
-        super().__init__(client, LoopThread(client.close, timeout_s))
+        super().__init__(client, LoopThread(client.close, timeout_s, client._transport.converted_s))
 
     def __enter__(self) -> BlockingClient:
         return self

@@ -136,8 +136,14 @@ class LoopThread:
     and does not touch the parent's.
     """
 
-    def __init__(self, end: End, timeout_s: float) -> None:
-        """Prepare the loop. `end` is its cleanup at shutdown; `timeout_s` limits each call."""
+    def __init__(
+        self, end: End, timeout_s: float, excused_s: Callable[[], float] = lambda: -math.inf
+    ) -> None:
+        """Prepare the loop. `end` is its cleanup at shutdown; `timeout_s` limits each call.
+
+        That limit begins no earlier than the monotonic time that `excused_s` returns.
+        """
+        self._excused_s = excused_s
         self._end = end
         self.timeout_s = timeout_s
         self._closed = False
@@ -207,10 +213,10 @@ class LoopThread:
 
         Raises OutcomeUnknown after `timeout_s`, and if the client was closed meanwhile.
         """
-        until_s = time.monotonic() + timeout_s
+        began_s = time.monotonic()
         try:
             while True:
-                left_s = until_s - time.monotonic()
+                left_s = max(began_s, self._excused_s()) + timeout_s - time.monotonic()
                 with contextlib.suppress(TimeoutError):
                     return future.result(max(min(LIVENESS_INTERVAL_S, left_s), 0.0))
                 if future.done():

@@ -26,6 +26,7 @@ from stele.format.note import SigningKey
 from stele.verify.policy import TrustPolicy as Policy
 
 if TYPE_CHECKING:
+    from stele.client.transport.conversion_wait import ConversionWait
     from stele.local.user import FolderUser
 
 _END_TIMEOUT_S = 30.0
@@ -148,7 +149,8 @@ class Opening:
             first = _name_after(self._user.path.name) if name is None else check_ledger_name(name)
         except InvalidName as error:
             raise Invalid(str(error)) from error
-        identity = await self._user.prepare(first, convert=options.get("convert", False))
+        preparing = self._user.prepare(first, convert=options.get("convert", False))
+        identity = await cast("ConversionWait", self.transport.conversion).during(preparing)
         opened = name or identity.ledger
         remembered = RememberedSize(self._user.path, opened)
         written_seqs: dict[str, int] = {}
@@ -189,7 +191,7 @@ def open(folder: str | os.PathLike[str], **options: Unpack[Options]) -> Blocking
             ledger.put("fees", "ZH-2048", {"amount": 120})
     """
     opening = Opening(folder, options)
-    loop = LoopThread(opening.transport.close, opening.transport.timeout_s)
+    loop = LoopThread(opening.transport.close, opening.transport.timeout_s, opening.transport.converted_s)
     try:
         return BlockingLocalLedger(loop.run(opening.__aenter__()), loop)
     except BaseException:

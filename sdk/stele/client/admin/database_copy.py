@@ -55,6 +55,7 @@ async def open_copy(
         {"name": each.name, "size_bytes": each.size_bytes, "modified_us": each.modified_us} for each in known
     ]
     body = encode_json({"database": database, "files": files})
+    await transport.until_served()
     async with AsyncExitStack() as stack:
         async with asyncio.timeout(_MADE_WITHIN_S):
             response = await stack.enter_async_context(

@@ -209,6 +209,7 @@ class BulkLoad(Load):
 
     async def _send_all(self) -> None:
         try:
+            await self._session.transport.until_served()
             complete = False
             while not complete:
                 async for attempt in retry.attempts(BULK_NO_PROGRESS_S_MAX):

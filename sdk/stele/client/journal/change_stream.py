@@ -117,6 +117,7 @@ class Changes:
             query = {**query, "ledger_id": self._session.pinned_id}
         headers = None if after is None else {"Last-Event-ID": after}
         request = Request("GET", self._session.path + "/stream", query, headers=headers, leader_last=True)
+        await self._session.transport.until_served()
         async with AsyncExitStack() as stack:
             async with asyncio.timeout(ATTEMPT_TIMEOUT_S):
                 response = await stack.enter_async_context(self._session.transport.open(request))

@@ -118,6 +118,7 @@ async def open_stream(
 
     Raises SteleError.
     """
+    await transport.until_served()
     try:
         async for attempt in retry.attempts(transport.timeout_s, request.unrepeated):
             with attempt:

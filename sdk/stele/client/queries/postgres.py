@@ -370,6 +370,7 @@ async def _opened(session: LedgerSession, request: Request, stack: AsyncExitStac
 
     The first attempt bypasses `open_stream`, whose retry loop costs a fifth of a short query's time.
     """
+    await session.transport.until_served()
     await session.transport.refresh()
     try:
         async with asyncio.timeout(request.attempt_timeout_s):

@@ -7,6 +7,7 @@ after a connection failure, and again with exponential backoff after a temporary
 from __future__ import annotations
 
 import asyncio
+import math
 import ssl
 import time
 import weakref
@@ -15,7 +16,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanag
 from dataclasses import dataclass, fields, replace
 from operator import attrgetter
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 from urllib.parse import quote
 
 import aiohttp
@@ -38,7 +39,7 @@ from stele.client.transport.batching import Batches, Destination, Queue, Reply
 from stele.client.transport.connections import Connections, sent_once
 from stele.client.transport.credentials import TokenSource, current_token
 from stele.client.transport.hang_detection import SilenceWatch
-from stele.client.transport.local import user_of
+from stele.client.transport.local import FolderConnector, user_of
 from stele.client.transport.outcome import NodeHeaders, TunnelRefused, in_doubt, is_refusal
 from stele.client.transport.proxies import reason_of
 from stele.client.transport.request_limit import Window
@@ -52,6 +53,7 @@ from stele.wire.problem_rules import EXPIRED_RULE
 from stele.wire.query_time import LONGEST, TIMEOUT, TIMEOUT_S_MAX, extra_wait_s
 
 if TYPE_CHECKING:
+    from stele.client.transport.conversion_wait import ConversionWait
     from stele.local.user import FolderUser
 
 LEDGER_ID = "Stele-Ledger-Id"
@@ -306,6 +308,11 @@ class Transport:
         if folder is None and self.route.is_local:
             folder = user_of(self.route.endpoints[0])
         self._connections = Connections(headers, tls, folder)
+        self.conversion: ConversionWait | None = None
+        if folder is not None:
+            from stele.client.transport import conversion_wait  # It needs Unix.
+
+            self.conversion = conversion_wait.ConversionWait(folder.path)
         self._watch: SilenceWatch | None = None
         self._window = Window()
         self._order = WriteOrder()
@@ -338,6 +345,20 @@ class Transport:
     ) -> None:
         await self.close()
 
+    async def until_served(self) -> None:
+        """Wait until a local ledger has a node. Call this before a deadline begins.
+
+        The node may first convert its folder, which takes minutes. Raises Unavailable and FolderUnusable.
+        """
+        if self.conversion is not None:
+            connector = cast(FolderConnector, self._connections.session().connector)
+            if not connector.is_served:
+                await self.conversion.during(connector.until_served(), self.timeout_s)
+
+    def converted_s(self) -> float:
+        """When a call last waited for the conversion of a local ledger, by `time.monotonic`."""
+        return -math.inf if self.conversion is None else self.conversion.seen_s
+
     def _watched(self) -> SilenceWatch:
         """Return the detector of hung endpoints. A new HTTP session gets a new detector and empty queues."""
         session = self._connections.session()
@@ -356,6 +377,7 @@ class Transport:
         Without this limit, requests to begin thousands of transactions would delay the open ones until they
         expire. Raises Unavailable at the timeout.
         """
+        await self.until_served()
         self._watched()
         turns = self._transactions
         try:
@@ -382,6 +404,7 @@ class Transport:
         order = self._order
         turn = order.join(documents)
         try:
+            await self.until_served()
             try:
                 async with asyncio.timeout(self.timeout_s):
                     await turn.ready()
@@ -424,6 +447,10 @@ class Transport:
     async def _retried(self, call: _Call, request: Request) -> Answer:
         failures = 0
         deadline_s = asyncio.get_running_loop().time() + self.timeout_s
+        if self.conversion is not None:
+            await self.until_served()
+            left_s = self.conversion.seen_s + self.timeout_s - time.monotonic()
+            deadline_s = max(deadline_s, asyncio.get_running_loop().time() + left_s)
         try:
             async with asyncio.timeout_at(deadline_s + request.extra_wait_s):
                 # Not retry.attempts: tenacity would take a fifth of the processor time of a read.

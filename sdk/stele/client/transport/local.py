@@ -51,14 +51,28 @@ class FolderConnector(aiohttp.BaseConnector):
         self._user = user
         self._on_socket = on_socket
         self._connecting = asyncio.Lock()
+        self.is_served = False
+        """Whether the last attempt to connect has reached a node."""
 
     def __del__(self, _warnings: Any = None) -> None:
         return None  # Connections warns of an unclosed client.
 
-    async def _create_connection(self, req: object, traces: object, timeout: object) -> ResponseHandler:
-        # One at a time, or each waiting request would launch a process.
+    async def until_served(self) -> None:
+        """Start the folder's node if necessary. Raises FolderUnusable."""
         async with self._connecting:
-            connected = await self._user.connect()
+            if not self.is_served:
+                (await self._connect()).close()
+
+    async def _connect(self) -> socket.socket:
+        """Call with `_connecting`, or each waiting request would launch a process."""
+        self.is_served = False
+        connected = await self._user.connect()
+        self.is_served = True
+        return connected
+
+    async def _create_connection(self, req: object, traces: object, timeout: object) -> ResponseHandler:
+        async with self._connecting:
+            connected = await self._connect()
         self._on_socket(connected)
         _, handler = await self._loop.create_unix_connection(self._factory, sock=connected)
         return handler
