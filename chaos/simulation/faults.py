@@ -187,7 +187,8 @@ def small_storage_limits(seed: int) -> dict[str, float]:
     rng = random.Random(seed)
     return {
         "buckets_size_bytes": rng.choice((0, 3_000, 1 << 20)),
-        "STATE_TOP_LEVEL": rng.choice((0, 1, 9)),
+        # Mostly 0, because few histories have enough documents for a page at level 1.
+        "STATE_TOP_LEVEL": min(rng.choice((0, 1, 9)), rng.choice((0, 9))),
         "ENTRY_ROWS_KEPT_MAX": rng.choice((1, 32_768)),
         "APPROVAL_REQUESTS_PER_PRINCIPAL_MAX": rng.choice((2, 25)),
         "HOLDS_PER_TABLE_MAX": rng.choice((1, 3, 100)),

@@ -14,7 +14,9 @@ from stele.rules.table import TableEntry
 from storage.apply import approval_requests, signature_checks, transact
 from storage.apply.machine import LedgerMachine
 from storage.apply.transition import Transition
-from storage.disk import Disk
+from storage.disk import Batch, Disk
+from storage.statemap.nodes import BUCKET
+from storage.statemap.state_map import SealedRows
 
 
 def skipped_entry(patch: pytest.MonkeyPatch) -> None:
@@ -65,6 +67,22 @@ def required_version_forgotten(patch: pytest.MonkeyPatch) -> None:
         self.required_version = 0
 
     patch.setattr(LedgerMachine, "__init__", forget)
+
+
+def map_rows_miss_the_batch(patch: pytest.MonkeyPatch) -> None:
+    """The rows of a seal reach only the cache."""
+    patch.setattr(SealedRows, "add_to", lambda self, batch: None)
+
+
+def map_pages_miss_the_batch(patch: pytest.MonkeyPatch) -> None:
+    """A seal stores its buckets, but not the pages above them."""
+    add_to = SealedRows.add_to
+
+    def add_buckets(self: SealedRows, batch: Batch) -> None:
+        buckets = {key: row for key, row in zip(self.keys, self.rows, strict=True) if row[0] == BUCKET}
+        add_to(SealedRows([*buckets], [*buckets.values()], self.deleted), batch)
+
+    patch.setattr(SealedRows, "add_to", add_buckets)
 
 
 def approvers_under_any_name(patch: pytest.MonkeyPatch) -> None:

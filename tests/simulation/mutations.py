@@ -335,6 +335,8 @@ MUTATIONS = [
     Mutation("idempotency records are not seen within an entry", machine.unseen_idempotency_record, first=22),
     Mutation("entries are applied again after a restart", machine.applied_index_not_stored),
     Mutation("a restart forgets the required version", machine.required_version_forgotten),
+    Mutation("the rows of a seal miss its batch", machine.map_rows_miss_the_batch),
+    Mutation("the pages of a seal miss its batch", machine.map_pages_miss_the_batch),
     Mutation("approvers sign under any name", machine.approvers_under_any_name, first=20),
     Mutation("one approval is enough", machine.one_approval_is_enough, first=22),
     Mutation(

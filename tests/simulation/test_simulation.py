@@ -54,7 +54,7 @@ def test_every_promise_is_kept_in_thousands_of_histories() -> None:
         (119, "starts refused"),
         (161, "old volume"),
         (79, "old volume"),
-        (36, "returns by log"),
+        (77, "returns by log"),
         (200, "returns by snapshot"),
         (39, "hung syncs"),
         (81, "removal interrupted"),
