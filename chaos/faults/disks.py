@@ -17,13 +17,15 @@ from chaos.lab.disk import Disk, DiskMode
 from chaos.lab.node import Node
 from node.cli.repairing import FORCED_SEARCH_S, diagnose
 from node.limits import DISK_EXIT_CODE
+from storage.engine import MAP_FAMILY
 from storage.errors import StorageError
 
 _SLOW_S = 0.02
 _EXIT_S = 2.0
 """How long a node that has decided to stop may still seem to run."""
 _CATCH_PERIOD_S = 0.002
-_FILES = ("*.sst", "*.log", "MANIFEST-*")
+_MAP_TABLES = "tables of the state maps"
+_FILES = ("*.sst", _MAP_TABLES, "*.log", "MANIFEST-*")
 """RocksDB's tables, write-ahead logs and manifests; a bit flips in a file of a random kind."""
 
 
@@ -225,12 +227,11 @@ class BitFlip:
 
     async def inject(self) -> None:
         await self._cluster.until_whole()
-        await self._node.kill()
-        sorts = [sorted(self._node.place.data.rglob(each)) for each in _FILES]
-        found = [[path for path in paths if path.stat().st_size] for paths in sorts]
-        self._where = flip_a_bit(
-            self._rng.choice(self._rng.choice([each for each in found if each])), self._rng
-        )
+        kinds = self._rng.sample(_FILES, len(_FILES))
+        # In a short run, only a clean stop is sure to flush the state maps.
+        await (self._node.terminate() if kinds[0] == _MAP_TABLES else self._node.kill())
+        files = next(found for each in kinds if (found := _files_of(self._node.place.data, each)))
+        self._where = flip_a_bit(self._rng.choice(files), self._rng)
         self._found = await asyncio.to_thread(_fsck_of, self._node.place.data)
         await self._node.start()
         await took_effect(self._decided)
@@ -255,6 +256,15 @@ class BitFlip:
         if self._served:
             return "started, and ended when it came upon it" if ended else "started"
         return "refused to start" if ended else "was still starting"
+
+
+def _files_of(data: Path, kind: str) -> list[Path]:
+    """The files of one of `_FILES` that are not empty."""
+    if kind == _MAP_TABLES:
+        # A table file's properties name its column family.
+        name = f"name{MAP_FAMILY}".encode()
+        return [each for each in _files_of(data, "*.sst") if name in each.read_bytes()]
+    return [each for each in sorted(data.rglob(kind)) if each.stat().st_size]
 
 
 def flip_a_bit(path: Path, rng: random.Random) -> str:
