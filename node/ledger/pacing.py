@@ -24,10 +24,10 @@ from storage.engine import Engine
 RECENT_S = 1.0
 """How long background work is throttled after a client's non-bulk write."""
 
-YIELDING_DIVISOR = 4
+YIELDING_DIVISOR = 8
 """The factor by which batches of background work shrink while clients write."""
 
-YIELDING_DOCUMENTS_MAX = 128
+YIELDING_DOCUMENTS_MAX = 64
 """The most documents of bulk streams in a Raft entry while other clients write.
 
 An entry can always take one command, however many documents that command has.

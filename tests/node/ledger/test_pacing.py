@@ -86,7 +86,7 @@ async def test_a_load_has_one_small_entry_in_flight_while_clients_write():
         committer.submit(chunk("payment", 1))
     await asyncio.sleep(0.01)
     assert entries(proposer) == [["a"], ["payment"] * 40]
-    assert committer.pacing.seal_keys(4_000) == 1_000
+    assert committer.pacing.seal_keys(4_000) == 500
     await asyncio.sleep(2 * pacing.RECENT_S)
     assert committer.pacing.portion(500) == 500
     proposer.answer(0)

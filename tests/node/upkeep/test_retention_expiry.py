@@ -104,7 +104,7 @@ def test_batches_are_small_and_go_last_while_clients_write(node, age, entries, m
     age()
     until_expired(node)
     kinds = [[type(each) for each in entry if isinstance(each, Transact | Erase)] for entry in entries]
-    assert kinds == [[Transact] * 20 + [Erase] * 20] * 2
+    assert kinds == [[Transact] * 10 + [Erase] * 10] * 4
 
 
 def test_parts_stay_in_order_and_a_full_entry_loses_no_document(node, age, entries, monkeypatch):
