@@ -38,7 +38,7 @@ from stele.local.folder import (
 from stele.wire.errors import FolderUnusable
 from storage import directory
 from storage.clean_end import record_clean_end
-from storage.errors import InvariantBroken, StoreDamaged, StoreRemoved
+from storage.errors import DiskSpaceShort, InvariantBroken, StoreDamaged, StoreRemoved
 from storage.format_upgrade import PREVIOUS_FORMATS, format_of
 
 IDLE_S = 3.0
@@ -202,6 +202,8 @@ def serve(folder: int, new_ledger: str, convert: bool, on_ready: Callable[[], No
             f"{error}; keep this folder, and restore a backup into a new one (docs/develop/local.md). "
             f"{REBUILD_ADVICE} instead (docs/runbooks/damage.md)"
         ) from error
+    except DiskSpaceShort as error:
+        raise FolderUnusable(f"{error}; make room on that disk, and open the ledger again") from error
 
 
 def _log_to_file() -> None:

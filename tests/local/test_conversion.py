@@ -1,6 +1,7 @@
 """Clients wait for the conversion of a folder's store, however long it takes."""
 
 import os
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -71,3 +72,15 @@ def test_a_second_client_waits_for_the_conversion(folder, monkeypatch):
         launcher._wins_lock(folder)
     os.close(lock)
     assert not answers
+
+
+@pytest.mark.real_starts
+def test_a_folder_is_converted_once_its_disk_has_room(books, folder, tmp_path, monkeypatch):
+    full = "from storage import map_conversion as m; m.DOCUMENT_SIZE_BYTES = 1 << 60"
+    (tmp_path / "sitecustomize.py").write_text(full)
+    with monkeypatch.context() as patch:
+        patch.setenv("PYTHONPATH", os.pathsep.join([str(tmp_path), *filter(None, sys.path)]))
+        with pytest.raises(FolderUnusable, match="make room"):
+            read(books)
+    wait_for_end(books)
+    assert read(books) == {"n": 1}
