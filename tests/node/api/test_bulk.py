@@ -365,8 +365,9 @@ def test_a_load_that_breaks_off_keeps_what_was_acknowledged_and_nothing_of_the_h
 
 
 def test_a_sender_who_stops_in_the_middle_learns_what_became_of_the_lines_before(
-    node: ServedNode, ledger: str
+    node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("node.ledger.pacing.Pacing.is_yielding", False)  # The lines fill whole chunks.
     lines = b"".join(b'{"key":"k%d","data":{}}\n' % n for n in range(bulk_lines.BULK_CHUNK_LINES_MAX))
     head = f"POST /v1/ledgers/{ledger}/bulk?table=cars HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\n"
     answer = node.raw(head.encode() + lines + b'{"key":"half","da', half_close=True)
