@@ -120,9 +120,9 @@ def test_the_last_csv_line_of_a_paused_writer_is_reported_or_skipped(tmp_path, c
     assert not client_log()
     list(Records(path))
     assert len(client_log()) == 1
-    os.utime(path, (1, 1))
+    os.utime(path, (1, 1))  # A writer may pause for any time.
     list(Records(path))
-    assert len(client_log()) == 1
+    assert len(client_log()) == 2
 
 
 def test_a_csv_line_that_is_continued_after_it_was_taken_fails_the_load(tmp_path):

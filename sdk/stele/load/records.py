@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import os
 import sys
-import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import islice
@@ -48,8 +47,6 @@ ENCODING_CURE = "name the file's encoding with --encoding, such as cp1252 or utf
 _NO_TARGET = BulkTarget("")
 _TYPED_RECORDS = 200
 """How many JSON records have their types compared with the types in the table."""
-_WRITER_PAUSE_S_MAX = 60
-"""A file that was modified within this time may have a writer that has only paused."""
 
 
 class LastRecordCut(InputError):
@@ -212,11 +209,10 @@ class Records:
                 f"{source.name} has grown by {plural(grown.added_bytes, 'byte')} while it was read: these "
                 "are left out, and so is a record that ends in them"
             )
-        status = status_of(source.raw)
-        if may_be_cut and status is not None and time.time() - status.st_mtime < _WRITER_PAUSE_S_MAX:
+        if may_be_cut and status_of(source.raw) is not None:
             log_warning(
-                f"{source.name} was written just now, and its last line has no line end: that line counts as "
-                "a whole record. If a program still writes to the file, check that record"
+                f"the last line of {source.name} has no line end, and counts as a whole record. If a program "
+                "still writes to the file, check that record"
             )
 
     def _is_table(self, source: Source) -> bool:
