@@ -69,7 +69,9 @@ async def rollback(soak: Soak) -> str:
 
 
 async def _restart_with(soak: Soak, code: Code) -> str:
+    away = []
     for node in soak.cluster.nodes:
+        began_s = soak.record.now_s()
         await soak.stop(node)
         if code is soak.previous:
             await node.command(
@@ -81,7 +83,8 @@ async def _restart_with(soak: Soak, code: Code) -> str:
             )
         node.code = code
         await soak.cluster.start(node)
-    return f"all nodes run {code.name}"
+        away.append(f"{node.id} {soak.record.now_s() - began_s:.0f} s")
+    return f"all nodes run {code.name}; from the stop until caught up: {', '.join(away)}"
 
 
 async def backup(soak: Soak) -> str:
