@@ -13,15 +13,15 @@ import inspect
 import json
 import re
 import shutil
-from collections import defaultdict
-from collections.abc import Iterator
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from cyclopts import App, Argument
 
 import node
-from docs.markup import code, link, prose, table
+from docs.markup import bullets, code, link, prose, table
 from docs.python_api import python
 from node import telemetry
 from node.api.edge.openapi import build_document
@@ -35,7 +35,37 @@ MANUAL = Path(__file__).parent
 COMMAND = ".venv/bin/python -m docs.generate update"
 MARKER = f"<!-- The rest of this page is generated. Edit the code, and run `{COMMAND}`. -->"
 SETTINGS = {each.name for each in dataclasses.fields(Config)}
+SHARED_USES_MIN = 3
+# A route names a group only if it can return every error of the group.
+ERROR_GROUPS = {
+    "general": (
+        "bad-request invalid-parameter unknown-parameter cross-origin internal-error overloaded no-leader "
+        "not-a-member"
+    ),
+    "access": "unauthenticated forbidden rate-limited log-key-missing provider-unreachable",
+    "ledger": "invalid-name ledger-unknown ledger-replaced",
+    "table": "table-unknown table-dropped",
+    "header": "invalid-header bad-precondition",
+    "body": "unsupported-encoding invalid-utf8 incomplete-body body-too-large",
+    "JSON": "invalid-json duplicate-member invalid-number nesting-too-deep not-an-object",
+    "write": (
+        "clock-off disk-space-short quota-exceeded upgrade-incomplete outcome-unknown shutting-down "
+        "client-gone"
+    ),
+}
 Json = dict[str, Any]
+
+
+class Entry(NamedTuple):
+    """An option, parameter, header or schema member, as Markdown."""
+
+    name: str
+    meaning: str
+    type: str = ""
+
+    def __str__(self) -> str:
+        start = f"{self.name} ({self.type})" if self.type else self.name
+        return f"{start}: {self.meaning}" if self.meaning else start
 
 
 def main() -> None:
@@ -61,13 +91,34 @@ def regenerated(name: str) -> str:
     return introduction + "\n\n".join([MARKER, *filter(None, REFERENCES[name]())]) + "\n"
 
 
+def repeated(entries: Iterable[Entry]) -> list[Entry]:
+    """The entries to describe once. Each name keeps only its most frequent meaning."""
+    by_name: dict[str, Entry] = {}
+    for entry, uses in Counter(entries).most_common():
+        if entry.meaning and uses >= SHARED_USES_MIN:
+            by_name.setdefault(entry.name, entry)
+    return sorted(by_name.values())
+
+
+def listing(title: str, entries: list[Entry], shared: list[Entry], heading: str) -> Iterator[str]:
+    """A list of entries, in which the `shared` entries are links to `heading`."""
+    if entries:
+        links = ", ".join(link(each.name, heading) for each in entries if each in shared)
+        yield f"{title}: {links}".strip()
+        yield bullets(str(each) for each in entries if each not in shared)
+
+
 def routes() -> Iterator[str]:
     document = build_document(ROUTES, version=node.__version__)
     tags: dict[str, dict[str, Json]] = defaultdict(dict)
+    all_parameters: list[Entry] = []
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             tags[operation["tags"][0].capitalize()][f"{method.upper()} {path}"] = operation
-    yield ",\n".join(link(each, each) for each in [*tags, "Schemas"])
+            all_parameters += parameters(operation, "query") + parameters(operation, "header")
+    shared = repeated(all_parameters)
+    sections = [*tags, "Shared parameters and headers", "Error groups", "Schemas"]
+    yield ",\n".join(link(each, each) for each in sections)
     for tag, operations in tags.items():
         yield f"## {tag}"
         index = [
@@ -75,49 +126,74 @@ def routes() -> Iterator[str]:
         ]
         yield table(("purpose", "request"), index)
         for request, operation in operations.items():
-            yield from route(request, operation)
-    yield "## Schemas"
-    for name, schema in sorted(document["components"]["schemas"].items()):
-        yield f"#### Schema {name}"
-        yield prose(schema.get("description"))
-        rows = [
-            member(key, value, key in schema.get("required", ()), value.get("description"))
-            for key, value in schema.get("properties", {}).items()
-        ]
-        yield table(("member", "type", "meaning"), rows)
+            yield from route(request, operation, shared)
+    yield "## Shared parameters and headers"
+    yield bullets(map(str, shared))
+    yield "## Error groups"
+    yield table(("group", "errors"), [(name, code(slugs.split())) for name, slugs in ERROR_GROUPS.items()])
+    yield from schemas(document["components"]["schemas"])
 
 
-def route(request: str, operation: Json) -> Iterator[str]:
+def route(request: str, operation: Json, shared: list[Entry]) -> Iterator[str]:
     yield f"### {operation['summary']}"
     yield f"`{request}` (permission `{operation.get('x-permission', 'public')}`)"
     yield prose(operation.get("description"))
-    for place in ("query", "header"):
-        rows = [
-            member(each["name"], each["schema"], each.get("required", False), each.get("description"))
-            for each in operation.get("parameters", ())
-            if each["in"] == place
-        ]
-        yield table((place, "type", "meaning"), rows)
+    yield from listing("Query", parameters(operation, "query"), shared, "Shared parameters and headers")
+    yield from listing("Headers", parameters(operation, "header"), shared, "Shared parameters and headers")
     if "requestBody" in operation:
         yield f"Body: {content(operation['requestBody'])}"
     problems: list[str] = []
     for status, response in operation["responses"].items():
         if status < "400":
-            yield f"**{status}** {prose(response['description'])} {content(response)}"
+            yield f"**{status}** {prose(response['description'])} {content(response)}".strip()
         else:
             problems += re.findall(r"(?:^|; )([a-z0-9-]+):", response["description"])
-    if problems:
-        yield f"<details><summary>Errors</summary>{', '.join(problems)}</details>"
+    groups: list[str] = []
+    for name, slugs in ERROR_GROUPS.items():
+        if set(slugs.split()) <= set(problems):
+            groups.append(link(name, "Error groups"))
+            problems = [each for each in problems if each not in slugs.split()]
+    yield "Errors: " + ", ".join(groups + [f"`{each}`" for each in problems])
 
 
-def member(name: str, schema: Json, required: bool, description: str | None) -> tuple[str, str, str]:
+def parameters(operation: Json, place: str) -> list[Entry]:
+    return [
+        member(each["name"], each["schema"], each.get("description"), required=each.get("required", False))
+        for each in operation.get("parameters", ())
+        if each["in"] == place
+    ]
+
+
+def schemas(by_name: dict[str, Json]) -> Iterator[str]:
+    shared = repeated(each for schema in by_name.values() for each in members(schema).values())
+    yield "## Schemas"
+    yield "### Shared members"
+    yield bullets(map(str, shared))
+    yield "### Schemas by name"
+    for name, schema in sorted(by_name.items()):
+        yield f"#### Schema {name}"
+        yield prose(schema.get("description"))
+        entries = members(schema)
+        required = [each for key, each in entries.items() if key in schema.get("required", ())]
+        optional = [each for each in entries.values() if each not in required]
+        yield from listing("Required", required, shared, "Shared members")
+        yield from listing("Optional", optional, shared, "Shared members")
+
+
+def members(schema: Json) -> dict[str, Entry]:
+    properties = schema.get("properties", {})
+    return {key: member(key, value, value.get("description")) for key, value in properties.items()}
+
+
+def member(name: str, schema: Json, description: str | None, *, required: bool = False) -> Entry:
     default = f", default `{json.dumps(schema['default'])}`" if "default" in schema else ""
-    return f"`{name}`", type_of(schema) + (", required" if required else default), prose(description)
+    return Entry(f"`{name}`", prose(description), type_of(schema) + (", required" if required else default))
 
 
 def content(body: Json) -> str:
     return " or ".join(
-        f"{type_of(each.get('schema', {}))} (`{media}`)" for media, each in body.get("content", {}).items()
+        type_of(each.get("schema", {})) + ("" if media == "application/json" else f" (`{media}`)")
+        for media, each in body.get("content", {}).items()
     )
 
 

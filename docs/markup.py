@@ -22,6 +22,11 @@ def link(text: str, heading: str) -> str:
     return f"[{text}](#{anchor})"
 
 
+def bullets(items: Iterable[str]) -> str:
+    """A Markdown list; empty without items."""
+    return "\n".join(f"- {' '.join(each.split())}" for each in items)
+
+
 def table(head: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
     """A Markdown table; empty without rows."""
     body = [[" ".join(cell.split()).replace("|", r"\|") for cell in row] for row in rows]
