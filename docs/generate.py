@@ -239,26 +239,55 @@ def meaning(argument: Argument) -> str:
     return " ".join(parts)
 
 
-def options(shown: list[Argument]) -> list[tuple[str, str]]:
-    return [(code(each.names), meaning(each)) for each in shown]
+def options(shown: list[Argument]) -> list[Entry]:
+    """The arguments, without what the usage line and the page's introduction say."""
+    entries = []
+    for each in shown:
+        text = meaning(each).replace("Default: `false`.", "")
+        if each.index is not None:
+            text = text.replace("Required.", "")
+        if text or each.index is None or len(each.names) > 1:
+            entries.append(Entry(" / ".join(f"`{name}`" for name in each.names), text.strip()))
+    return entries
+
+
+def subcommands(name: str, app: App) -> dict[str, App]:
+    # Sorted, because the order of registration can depend on the order of imports.
+    return {f"{name} {each}": app[each] for each in sorted(app) if not each.startswith("-")}
+
+
+def commands(name: str, app: App) -> Iterator[tuple[str, App]]:
+    """A command and all commands below it."""
+    yield name, app
+    for title, child in subcommands(name, app).items():
+        yield from commands(title, child)
 
 
 def cli() -> Iterator[str]:
     stele = build_app()
     common = options(arguments(stele["whoami"]))
-    yield "## Common options"
-    yield table(("option", "meaning"), common)
-    yield from command("stele", stele, common, "[Common options](#common-options)")
     serve = options(setting_arguments())
-    yield from command("steled", steled, serve, "[Settings](settings.md)")
+    apps = dict([*commands("stele", stele), *commands("steled", steled)])
+    named = [each for app in apps.values() for each in arguments(app) if each.index is None]
+    shared = repeated(each for each in options(named) if each not in common + serve)
+    yield "## Common options"
+    yield bullets(map(str, common))
+    yield "## Shared options"
+    yield "A command takes one of these options only if it lists that option."
+    yield bullets(map(str, shared))
+    for name, app in apps.items():
+        if name.startswith("steled"):
+            yield from command(name, app, shared, serve, "[settings](settings.md)")
+        else:
+            yield from command(name, app, shared, common, "[common options](#common-options)")
 
 
 def description(app: App) -> str:
     return prose(re.split(r"Parameters\s+-{4,}", inspect.cleandoc(app.help))[0])
 
 
-def command(name: str, app: App, common: list[tuple[str, str]], common_link: str) -> Iterator[str]:
-    """A command and its subcommands. `common_link` stands for the `common` options."""
+def command(name: str, app: App, shared: list[Entry], common: list[Entry], common_link: str) -> Iterator[str]:
+    """The section of one command. `common_link` stands for the `common` options."""
     yield f"{'###' if name.count(' ') > 1 else '##'} {name}"
     yield description(app)
     shown = arguments(app)
@@ -269,20 +298,24 @@ def command(name: str, app: App, common: list[tuple[str, str]], common_link: str
             if each.index is not None
         ]
         yield f"`{' '.join([name, *words])} [OPTIONS]`"
-    rows = options(shown)
-    shared = [row for row in rows if row in common]
+    entries = options(shown)
+    links = [link(each.name, "Shared options") for each in entries if each in shared]
     # A few equal options are a coincidence, such as the ports of `steled init`.
-    if len(shared) > len(common) / 2:
-        rows = [row for row in rows if row not in shared] + [("…", common_link)]
-    yield table(("argument", "meaning"), rows)
-    # Sorted, because the order of registration can depend on the order of imports.
-    children = {f"{name} {each}": app[each] for each in sorted(app) if not each.startswith("-")}
-    index = [
-        (link(title, title), description(child).partition("\n\n")[0]) for title, child in children.items()
-    ]
-    yield table(("command", "purpose"), index)
-    for title, child in children.items():
-        yield from command(title, child, common, common_link)
+    if sum(each in common for each in entries) > len(common) / 2:
+        entries = [each for each in entries if each not in common]
+        links.append(common_link)
+    items = [str(each) for each in entries if each not in shared]
+    if links:
+        items.append(", ".join(links))
+    yield bullets(items)
+    children = subcommands(name, app)
+    if name in ("stele", "steled"):
+        index = [
+            (link(title, title), description(child).partition("\n\n")[0]) for title, child in children.items()
+        ]
+        yield table(("command", "purpose"), index)
+    elif children:
+        yield "Commands: " + ", ".join(link(title.split()[-1], title) for title in children)
 
 
 def setting_arguments() -> list[Argument]:
