@@ -27,8 +27,38 @@ PACKAGES = (
     "stele.sql",
     "stele.hardware",
 )
+# The client calls these methods itself. They keep working, but the reference omits them.
+LEDGER_INNER_STEPS = (
+    "admit_covering",
+    "bulk_load",
+    "changes_as",
+    "check_absence",
+    "check_denied",
+    "check_position",
+    "check_unproved",
+    "copy",
+    "floor",
+    "get_proved",
+    "get_stored",
+    "guard",
+    "guard_of_the_past",
+    "history_proved",
+    "known_size",
+    "next_revision",
+    "note_written",
+    "proved_state",
+    "refuse_older",
+    "sign_until_current",
+    "signatures",
+    "signatures_of",
+    "signed_operations",
+    "with_quorum",
+    "write_signed",
+)
 LINE_CHARACTERS_MAX = 88
 Function = ast.FunctionDef | ast.AsyncFunctionDef
+Described = dict[tuple[str, str], str]
+"""Maps the signature and docstring of a member to the heading that shows them."""
 
 
 def python() -> Iterator[str]:
@@ -36,13 +66,14 @@ def python() -> Iterator[str]:
     packages = [import_module(name) for name in PACKAGES]
     rows = [(link(each.__name__, each.__name__), prose(each.__doc__).splitlines()[0]) for each in packages]
     yield table(("package", "purpose"), rows)
+    described: Described = {}
     for package in packages:
         names = listed["stele"] if package.__name__ == "stele" else sorted(package.__all__)
         yield f"## {package.__name__}"
         yield ",\n".join(link(name, f"{package.__name__}.{name}") for name in names)
         for name in names:
             yield f"### {package.__name__}.{name}"
-            yield from export(package, name)
+            yield from export(package, name, described)
     yield "## Other public names"
     yield "These names are public too. Some of them have moved, and give a `DeprecationWarning`."
     rows = [
@@ -53,14 +84,14 @@ def python() -> Iterator[str]:
     yield table(("module", "names"), rows)
 
 
-def export(package: ModuleType, name: str) -> Iterator[str]:
+def export(package: ModuleType, name: str, described: Described) -> Iterator[str]:
     value = getattr(package, name)
     if inspect.isfunction(value):
         yield from function(name, value)
     elif inspect.isclass(value) and is_ours(value):
         yield constructor(name, value)
         yield prose(ast.get_docstring(source_of(cast(type, value))))
-        yield from members(package, name, value)
+        yield from members(package, name, value, described)
     elif inspect.isclass(value):
         yield f"The class `{value.__module__}.{value.__name__}`."
     elif isinstance(value, frozenset):
@@ -192,34 +223,49 @@ def constructor(name: str, cls: type) -> str:
     return signature(f"class {name}", parameters)
 
 
-def members(package: ModuleType, name: str, cls: type) -> Iterator[str]:
+def members(package: ModuleType, name: str, cls: type, described: Described) -> Iterator[str]:
     """The methods and properties of a class. An exception omits those of its bases."""
     bases = [cls] if issubclass(cls, BaseException) else filter(is_ours, cls.__mro__)
     twin = name.removeprefix("Blocking")
     links: list[str] = []
     entries: list[str] = []
+    has_shared_members = False
     for key in sorted({key for base in bases for key in vars(base) if not key.startswith("_")}):
+        if name == "Ledger" and key in LEDGER_INNER_STEPS:
+            continue
         member = getattr(cls, key)
-        if twin != name and is_same_call(member, getattr(getattr(package, twin, None), key, None)):
-            links.append(link(key, f"{package.__name__}.{twin}.{key}"))
+        heading = f"{package.__name__}.{name}.{key}"
+        twin_heading = f"{package.__name__}.{twin}.{key}"
+        twin_member = getattr(getattr(package, twin, None), key, None)
+        wraps_twin = twin != name and is_same_call(member, twin_member)
+        if wraps_twin and inspect.iscoroutinefunction(inspect.unwrap(member)):
+            links.append(link(key, twin_heading))
             continue
         if isinstance(member, property):
             getter = source_of(member.fget)
-            entry = [f"```python\n{key}: {result_of(getter)}\n```", prose(ast.get_docstring(getter))]
+            declaration = f"```python\n{key}: {result_of(getter)}\n```"
+            text = prose(ast.get_docstring(getter))
         elif inspect.isroutine(member) and is_ours(member):
-            entry = list(function(key, member, is_blocking=twin != name))
+            declaration, text = function(key, member, is_blocking=twin != name)
         else:
             continue
-        links.append(link(key, f"{package.__name__}.{name}.{key}"))
-        entries += [f"#### {package.__name__}.{name}.{key}", *entry]
+        if wraps_twin:
+            text = f"See {link(f'`{twin}.{key}`', twin_heading)}."
+        # An asynchronous class keeps its own headings, because its blocking twin links to them.
+        can_share = bool(text) and not hasattr(package, f"Blocking{twin}")
+        first_heading = described.setdefault((declaration, text), heading) if can_share else heading
+        links.append(link(key, first_heading))
+        if first_heading == heading:
+            entries += [f"#### {heading}", declaration, text]
+        else:
+            has_shared_members = True
     if twin != name:
         yield f"Where a link leads to `{twin}`, the method is the same, but is called without `await`."
-    if len(links) > 10 or twin != name:
-        yield ",\n".join(links)
+    if len(links) > 10 or twin != name or has_shared_members:
+        yield "Members: " + ",\n".join(links)
     yield from entries
 
 
 def is_same_call(blocking: Any, asynchronous: Any) -> bool:
-    """Whether a blocking method only waits for the asynchronous method."""
-    inner = inspect.unwrap(blocking)
-    return inspect.iscoroutinefunction(inner) and inner is inspect.unwrap(asynchronous)
+    """Whether a blocking method only wraps the asynchronous method."""
+    return inspect.unwrap(blocking) is inspect.unwrap(asynchronous)
