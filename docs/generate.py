@@ -101,11 +101,14 @@ def repeated(entries: Iterable[Entry]) -> list[Entry]:
 
 
 def listing(title: str, entries: list[Entry], shared: list[Entry], heading: str) -> Iterator[str]:
-    """A list of entries, in which the `shared` entries are links to `heading`."""
+    """Entries with a meaning of their own form a list. The `shared` entries link to `heading`."""
+    explained = [each for each in entries if each.meaning and each not in shared]
+    brief = [
+        link(each.name, heading) if each in shared else str(each) for each in entries if each not in explained
+    ]
     if entries:
-        links = ", ".join(link(each.name, heading) for each in entries if each in shared)
-        yield f"{title}: {links}".strip()
-        yield bullets(str(each) for each in entries if each not in shared)
+        yield f"{title}: {', '.join(brief)}".strip()
+        yield bullets(map(str, explained))
 
 
 def routes() -> Iterator[str]:
@@ -246,8 +249,8 @@ def options(shown: list[Argument]) -> list[Entry]:
         text = meaning(each).replace("Default: `false`.", "")
         if each.index is not None:
             text = text.replace("Required.", "")
-        if text or each.index is None or len(each.names) > 1:
-            entries.append(Entry(" / ".join(f"`{name}`" for name in each.names), text.strip()))
+        if text.strip() or each.index is None or len(each.names) > 1:
+            entries.append(Entry(code(each.names), text.strip()))
     return entries
 
 
@@ -268,8 +271,10 @@ def cli() -> Iterator[str]:
     common = options(arguments(stele["whoami"]))
     serve = options(setting_arguments())
     apps = dict([*commands("stele", stele), *commands("steled", steled)])
-    named = [each for app in apps.values() for each in arguments(app) if each.index is None]
-    shared = repeated(each for each in options(named) if each not in common + serve)
+    # Positional and required arguments stay with their command, where the reader cannot miss them.
+    shown = [each for app in apps.values() for each in arguments(app)]
+    optional = [each for each in shown if each.index is None and not each.required]
+    shared = repeated(each for each in options(optional) if each not in common + serve)
     yield "## Common options"
     yield bullets(map(str, common))
     yield "## Shared options"
