@@ -45,7 +45,6 @@ nav:
       - develop/postgres-tools.md
       - develop/postgres-copy.md
       - develop/exactly-once.md
-      - develop/failed-writes.md
       - develop/tables.md
       - develop/schema.md
       - develop/queries.md

@@ -1,6 +1,29 @@
 """Detects writes that a `transact` callback makes outside its own transaction.
 
 If such a write conflicts with the transaction, each retry would repeat the write, and conflict again.
+
+Outside writes that do not conflict are allowed. If the function runs again, it repeats them, and the client
+logs a warning.
+
+Sometimes a conflicting write may be deliberate, or the client cannot tell what it has changed. The client
+therefore runs the function again if the outside write:
+
+- creates a document that the transaction found missing;
+- changes a range that a statement has read;
+- has a condition, such as `if_version`, or your own idempotency key;
+- comes from a task that the function has started, or from another client object.
+
+Two checks guard the next run, and each raises `OwnWriteConflict`. First, the client does not send a new
+outside write that could repeat the conflict. Second, the transaction must make at least as many writes as
+before, because a function that writes less has probably mistaken its outside write for the finished work.
+The second check does not apply if the write came from another client object.
+
+If a statement conflicts over a range of an index, the client does not learn which document caused the
+conflict. It then treats any outside write to that table as the cause.
+
+The client does not see the writes of other processes, or of threads that do not inherit the function's
+context variables. It treats them as the work of other writers, and runs the function again until the
+timeout. `may_have_happened` does not cover those writes.
 """
 
 from __future__ import annotations

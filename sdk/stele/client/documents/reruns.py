@@ -1,4 +1,12 @@
-"""Runs a function again after its transaction has failed."""
+"""Runs a function again after its transaction has failed.
+
+At the first rerun, the client logs a warning if the function's closure, globals or `partial` arguments
+include an iterator. It does not see an iterator inside another object.
+
+Using the transaction's `read_seq` can also cause a second run, and the client then logs a warning. This can
+happen the first time that the function uses `read_seq` and has to wait for a busy document. It can also
+happen if `read_seq` is used in a helper that earlier calls of the function did not reach.
+"""
 
 from __future__ import annotations
 

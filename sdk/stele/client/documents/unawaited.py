@@ -1,4 +1,9 @@
-"""Detect calls on a transaction that the application forgot to await."""
+"""Detect calls on a transaction that the application forgot to await.
+
+A task that is waiting for something else when the function returns cannot be detected. It gets
+TransactionCommitted. If nothing awaits the task, asyncio logs that error, at the latest when the task is
+dropped.
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,19 @@
  * Follows the writes that a transaction's function makes outside the transaction.
  *
  * If such a write conflicts with the transaction, each rerun would repeat it and conflict again.
+ *
+ * The client runs the function again, instead of throwing, if the outside write may be deliberate or its
+ * effect is unclear. That is the case if:
+ *
+ * - the write has `ifVersion`, `ifAbsent` or `conditions`;
+ * - the write has your own `idempotencyKey`, or comes from another `Client`;
+ * - the write is still under way when the function returns;
+ * - the write creates a document that the transaction found missing;
+ * - the transaction has read with `tx.query`.
+ *
+ * In the next run, an outside write that could conflict throws `OwnWriteConflict` before it is sent,
+ * unless it repeats an idempotency key. If the function itself made the outside write, the next run also
+ * throws that error if its transaction makes fewer writes than before.
  */
 
 import type { AsyncLocalStorage } from "node:async_hooks";
