@@ -36,6 +36,7 @@ nav:
       - concepts/performance.md
   - Build:
       - develop/python.md
+      - develop/python-services.md
       - develop/local.md
       - develop/typed.md
       - develop/typescript.md
@@ -69,6 +70,7 @@ nav:
       - develop/recipes.md
   - Verify:
       - verify/policies.md
+      - verify/key-changes.md
       - verify/checkpoints.md
       - verify/receipts.md
       - verify/questions.md
