@@ -32,7 +32,6 @@ nav:
       - concepts/replication.md
       - concepts/threat-model.md
       - concepts/maturity.md
-      - concepts/known-gaps.md
       - concepts/performance.md
   - Build:
       - develop/python.md
@@ -78,12 +77,7 @@ nav:
       - verify/reports.md
       - verify/witnesses.md
       - verify/timestamps.md
-      - Compliance:
-          - verify/compliance/README.md
-          - verify/compliance/sec-17a-4.md
-          - verify/compliance/gdpr.md
-          - verify/compliance/soc2.md
-          - verify/compliance/eidas.md
+      - verify/compliance.md
   - From QLDB:
       - qldb/drivers.md
       - qldb/import.md

@@ -1,19 +1,18 @@
-"""Pages on rules make no claim without a command, and each command exists."""
+"""The page on compliance makes no claim without a command, and each command exists."""
 
 from __future__ import annotations
 
 import re
 import shlex
-from pathlib import Path
 
 import pytest
 from cyclopts import App
 
 from node.cli.main import app as steled
 from stele.cli.main import build_app
-from tests.house.tree import ROOT, relative
+from tests.house.hosts import sections
 
-PAGES = sorted(path for path in (ROOT / "docs/verify/compliance").glob("*.md") if path.name != "README.md")
+REGULATIONS = sections("verify/compliance")
 COMMAND = re.compile(r"`(steled?) ([^`]*)`")
 PLACEHOLDERS = {"SEQ": "1", "N": "30", "M": "60", "DATE": "2026-01-01"}
 
@@ -24,9 +23,9 @@ def parses(app: App, command: str) -> None:
     app.parse_args(words, exit_on_error=False, print_error=False)
 
 
-@pytest.mark.parametrize("page", PAGES, ids=relative)
-def test_each_claim_has_a_command_that_exists(page: Path) -> None:
-    text = page.read_text(encoding="utf-8")
+@pytest.mark.parametrize("regulation", REGULATIONS)
+def test_each_claim_has_a_command_that_exists(regulation: str) -> None:
+    text = REGULATIONS[regulation]
     commands = COMMAND.findall(text)
     assert commands
     for program, command in commands:
