@@ -54,9 +54,7 @@ nav:
       - develop/sinks.md
       - develop/postgres.md
       - develop/logs.md
-      - develop/shippers.md
       - develop/periods.md
-      - develop/series.md
       - develop/records.md
       - develop/attachments.md
       - develop/approvals.md
