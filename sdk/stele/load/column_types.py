@@ -2,6 +2,23 @@
 
 The first of these sources that gives a type decides: the table's declaration, an option, the documents that
 the table holds, the file's format, the column's cells.
+
+If a field holds numbers in the table's first 500 documents, its column accepts `5.25`, but not `01067`.
+This rule does not apply to JSON files, whose values keep their types.
+
+Cells such as `+4930`, `1e5` and `1,234.50` are loaded as text with a warning. So is a column that has both
+`3.9` and `3.10`, which may be versions. In case of doubt, the column's name decides: `amount` suggests
+numbers, and `version` suggests text.
+
+With `--decimal`, a column of amounts that has no type yet is loaded as numbers if both of these conditions
+hold:
+
+- Every cell is an amount that fits the decimal mark.
+- A cell has a comma or a currency, or the column has a name such as `amount`.
+
+`--date-format` applies to the fields that are declared as dates or times. It also applies to an undeclared
+text column, if every cell either fits the format or is already in ISO 8601. It does not convert a column
+that you name with `--text`, or a column whose name suggests a code, such as `sort_code`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Match the names in a file to the declared fields of its table. Pure."""
+"""Match the names in a file to the declared fields of its table. Pure.
+
+If a file has both `amount` and `Amount`, and the field is `amount`, the column `Amount` is loaded as
+`Amount_`.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Keep a load whose keys use the record number, {#}, from overwriting another file's documents. Pure."""
+"""Keep a load whose keys use the record number, {#}, from overwriting another file's documents. Pure.
+
+Stele compares the file's first 2,000 records with the table's first 500 documents, and refuses the load if
+one of those documents would change.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,35 @@
-"""Leave total rows out of an input table, and warn of rows that may be totals. Pure."""
+"""Leave total rows out of an input table, and warn of rows that may be totals. Pure.
+
+A row with a value of its own, such as a key, a date or a text, is a record, and Stele never leaves it out.
+Stele leaves a row out as a total only if it passes both of these tests:
+
+- One of its numbers is the exact sum of the rows above, since the start of the table or since an earlier
+  subtotal.
+- Each cell besides its numbers is empty, is a label such as `Total`, or is the same as in all those rows.
+
+For example, after the rows `2026-01-01,Rent,5.10` and `2026-01-02,Rent,6.25`:
+
+- `Total,,11.35`, `,Rent Total,11.35` and `,,11.35` are left out.
+- `2026-01-31,Total,11.35` and `,Bank,11.35` have their own date or text, and are loaded with a warning.
+- `,Total,11.30` is not the exact sum, and is loaded with a warning.
+- `2026-01-03,Total Wash,40.00` is loaded without a warning.
+
+These special cases apply:
+
+- A row that repeats the amount of a single row above is a total only if the file has other subtotals.
+- A row without a label is a total only if it lacks a date, an id or a text that the rows above have. Stele
+  still loads the row if its sum may be a coincidence, such as a multiple of equal instalments.
+- Stele never sums the columns of a key, whether they come from `--key`, `--key-template` or the primary
+  key. Nor does it sum columns with names such as `id` or `year`.
+- A total may also have a number that is not a sum, such as an average. In two cases, Stele takes that
+  number for an id and loads the row. The first case is a number that stands before the label. The second is
+  a whole number of four or more digits, in a column that is not named like an amount.
+- A remark at the end of the file is left out if it has too few cells, or follows an empty line. The report
+  counts it in `left_out`. If its text resembles the names or keys above it, Stele treats it as a record
+  instead.
+- A row that is left out still uses up a number of `{#}`, so the rows after it keep their numbers.
+- Rows of a Parquet file are never left out.
+"""
 
 from __future__ import annotations
 
@@ -26,10 +57,7 @@ _BLANK = frozenset({"", EMPTY_TEXT, "-", "--", "–", "—"})
 
 
 class _Judge:
-    """Decides which rows are totals, one batch of rows at a time.
-
-    "Titles and totals" in docs/develop/bulk.md has the rule.
-    """
+    """Decides which rows are totals, one batch of rows at a time."""
 
     def __init__(self, names: Sequence[str], summed: list[int], has_comma: bool) -> None:
         width = len(names)
