@@ -1,6 +1,9 @@
 """A release's cluster that uses its features is upgraded under writes. programs/features.py is its client.
 
 A cluster of 0.4.0 also goes back, and is upgraded again. As a release, None stands for this checkout.
+
+The test checks the rules and the answers about the past after each node. Its HSM is SoftHSM, and Kafka, S3
+and Kinesis are mocks.
 """
 
 import json

@@ -1,6 +1,9 @@
 """A cluster moves from a release to this code, back and forward again, under writes.
 
 A tree is the folder with a release's code, or None for this checkout.
+
+In each direction, a node installs a snapshot from the other version, and a backup is restored. The test
+uses plain documents, without TLS or access control.
 """
 
 import json

@@ -1,4 +1,9 @@
-"""Every command, and for those that write a file, a bucket or a position, how to judge the result."""
+"""Every command, and for those that write a file, a bucket or a position, how to judge the result.
+
+Each row is overlapped, killed and given a full disk at the steps of its writing, and is run again on an
+older copy of its output. The row's `read` function then judges the contents. With `STELE_TEST_TREE=FOLDER`,
+the table runs the commands of another source tree, such as a release.
+"""
 
 import csv
 import gzip
