@@ -2,6 +2,11 @@
 
 A ledger table mirrors whichever PostgreSQL table has the original name. If none has that name, it keeps
 mirroring the renamed table. Column exclusions pass to every table that has or had the same rows.
+
+PostgreSQL does not record that one table is a copy of another, so the source has to guess. If a new table
+has most of a followed table's recorded columns, the source treats it as a copy, and excludes the same
+columns. If a similar table replaces the followed table and lacks the excluded column, that column may have
+been renamed. The source then excludes the columns with new names, unless they belong to the key.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Why a table must be reconciled, and which row differences are then expected.
 
 These structures are stored in journals, so their format must stay compatible.
+
+The source considers a column rewritten if the column was altered in any way and PostgreSQL has written the
+table to a new file. `VACUUM FULL` also writes a new file.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """Avoid document key collisions after a table's primary key changes, until the table is resynchronized.
 
 In that interval, a row's new key can equal the old key of another row. Such a row gets a provisional key.
+
+If the stream still identifies rows by the former key's columns, as with `REPLICA IDENTITY FULL`, the source
+uses the former key. Otherwise it uses the new key, and a delete may find no document.
 """
 
 from __future__ import annotations
