@@ -40,6 +40,7 @@ nav:
       - develop/typed.md
       - develop/typescript.md
       - develop/http.md
+      - develop/http-clients.md
       - develop/postgres-clients.md
       - develop/exactly-once.md
       - develop/tables.md

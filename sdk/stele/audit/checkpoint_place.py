@@ -1,4 +1,4 @@
-"""Saved checkpoints in a folder or an object store. docs/verify/checkpoints.md has the layout.
+"""Saved checkpoints in a folder or an object store. docs/reference/formats.md has the layout.
 
 Every object gets a name of its own, so writers need no lock or conditional write. Numbers give the order,
 and no clock does.
@@ -47,7 +47,7 @@ class PlaceDamaged(InputError):
 class Saved(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """A record of `stele checkpoint save`: a signed checkpoint, and state for the command's next run.
 
-    docs/verify/checkpoints.md describes the fields.
+    docs/reference/formats.md describes the fields.
     """
 
     ledger: str
