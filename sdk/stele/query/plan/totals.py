@@ -1,4 +1,13 @@
-"""Answer COUNT, SUM, AVG and GROUP BY from the summaries of a provable index, without documents."""
+"""Answer COUNT, SUM, AVG and GROUP BY from the summaries of a provable index, without documents.
+
+A query whose plan shows `TOTAL` sometimes has to read documents too, mainly if:
+
+- a value does not have its field's type;
+- a bound of a `STRING` field begins with a digit, because such a string could be a time, and times are
+  compared by instant and not by their characters. Declare such a field as `DATE`, `TIMESTAMP` or a number;
+- the table has had more than 4,096 changes since the block that the query reads;
+- the query has `GROUP BY`, and runs for QLDB's drivers or in a transaction that has written to the table.
+"""
 
 from __future__ import annotations
 
