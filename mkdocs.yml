@@ -20,96 +20,108 @@ nav:
   - Start:
       - What and why: README.md
       - start/quick-start.md
-      - start/drill.md
-      - start/payments.md
-      - start/audit-logs.md
-      - start/console.md
-      - start/postgres.md
-  - Concepts:
       - concepts/data-model.md
-      - concepts/transactions.md
-      - concepts/proofs.md
-      - concepts/replication.md
-      - concepts/threat-model.md
-      - concepts/maturity.md
-      - concepts/performance.md
-  - Build:
       - develop/python.md
-      - develop/python-services.md
-      - develop/local.md
-      - develop/typed.md
-      - develop/typescript.md
-      - develop/http.md
-      - develop/http-clients.md
-      - develop/postgres-clients.md
       - develop/exactly-once.md
-      - develop/tables.md
-      - develop/schema.md
-      - develop/queries.md
-      - develop/indexes.md
-      - develop/balances.md
-      - develop/shell.md
-      - develop/bulk.md
-      - develop/data-tools.md
-      - develop/streams.md
-      - develop/sinks.md
-      - develop/postgres.md
-      - develop/logs.md
-      - develop/periods.md
-      - develop/records.md
-      - develop/attachments.md
-      - develop/approvals.md
-      - develop/signatures.md
-      - develop/retention.md
-      - develop/erasure.md
-      - develop/recipes.md
-  - Verify:
       - verify/policies.md
-      - verify/key-changes.md
-      - verify/checkpoints.md
-      - verify/receipts.md
-      - verify/questions.md
-      - verify/audits.md
-      - verify/reports.md
-      - verify/witnesses.md
-      - verify/timestamps.md
-      - verify/compliance.md
-  - From QLDB:
-      - qldb/drivers.md
-      - qldb/import.md
-      - qldb/export.md
-      - qldb/differences.md
-  - Operate:
-      - operate/install.md
-      - operate/kubernetes.md
-      - operate/configure.md
-      - operate/access.md
-      - operate/sign-in.md
-      - operate/tls.md
-      - operate/monitor.md
-      - operate/read-log.md
-      - operate/restart.md
-      - operate/upgrade.md
-      - operate/members.md
-      - operate/keys.md
-      - operate/hsm.md
-      - operate/sizing.md
-      - operate/disk.md
-      - operate/backup.md
-      - operate/encryption.md
-      - operate/clusters.md
-      - operate/move.md
-  - Runbooks:
-      - runbooks/README.md
-      - runbooks/damage.md
-      - runbooks/hosts.md
-      - runbooks/clocks.md
-      - runbooks/mistakes.md
-      - runbooks/source.md
-      - runbooks/recovery.md
-      - runbooks/region.md
-      - runbooks/attack.md
-      - runbooks/kubernetes.md
+  - Core guide:
+      - Tutorials:
+          - start/payments.md
+          - develop/records.md
+          - start/drill.md
+          - develop/recipes.md
+      - Understand:
+          - concepts/transactions.md
+          - concepts/proofs.md
+          - concepts/replication.md
+          - concepts/threat-model.md
+          - concepts/maturity.md
+          - concepts/performance.md
+      - Connect:
+          - develop/python-services.md
+          - develop/typed.md
+          - develop/http.md
+      - Store and query:
+          - develop/tables.md
+          - develop/schema.md
+          - develop/queries.md
+          - develop/indexes.md
+          - develop/shell.md
+          - develop/bulk.md
+          - develop/streams.md
+      - Keep and erase:
+          - develop/approvals.md
+          - develop/signatures.md
+          - develop/retention.md
+          - develop/erasure.md
+      - Verify:
+          - verify/receipts.md
+          - develop/balances.md
+          - verify/key-changes.md
+          - verify/questions.md
+          - verify/audits.md
+          - verify/compliance.md
+      - Set up a cluster:
+          - operate/install.md
+          - operate/configure.md
+          - operate/access.md
+          - operate/tls.md
+          - operate/sizing.md
+          - operate/read-log.md
+      - Run a cluster:
+          - operate/monitor.md
+          - operate/restart.md
+          - operate/upgrade.md
+          - operate/members.md
+          - operate/keys.md
+          - operate/disk.md
+          - operate/backup.md
+          - operate/encryption.md
+      - Runbooks:
+          - runbooks/README.md
+          - runbooks/damage.md
+          - runbooks/hosts.md
+          - runbooks/clocks.md
+          - runbooks/mistakes.md
+          - runbooks/recovery.md
+          - runbooks/region.md
+          - runbooks/attack.md
+  - Add-ons:
+      - For applications:
+          - develop/local.md
+          - develop/typescript.md
+          - develop/attachments.md
+          - start/console.md
+      - develop/postgres-clients.md
+      - A history for PostgreSQL:
+          - start/postgres.md
+          - develop/postgres.md
+          - runbooks/source.md
+      - Logs:
+          - start/audit-logs.md
+          - develop/logs.md
+          - develop/periods.md
+      - Analyses and copies:
+          - develop/data-tools.md
+          - develop/sinks.md
+      - Outside evidence:
+          - verify/checkpoints.md
+          - verify/reports.md
+          - verify/witnesses.md
+          - verify/timestamps.md
+      - From QLDB:
+          - qldb/drivers.md
+          - qldb/import.md
+          - qldb/export.md
+          - qldb/differences.md
+      - Kubernetes:
+          - operate/kubernetes.md
+          - runbooks/kubernetes.md
+      - For operators:
+          - operate/sign-in.md
+          - operate/hsm.md
+          - operate/clusters.md
+          - operate/move.md
   - Reference:
       - reference/glossary.md
       - reference/routes.md
@@ -123,6 +135,7 @@ nav:
       - reference/partiql.md
       - reference/postgres-sql.md
       - reference/postgres-types.md
+      - develop/http-clients.md
       - reference/formats.md
       - reference/export-format.md
   - Releases:
