@@ -1,7 +1,6 @@
 """Find where a journal diverges from its saved checkpoints, by binary search.
 
-`stele checkpoint save` finds the two checkpoints by binary search, so it reads only a few dozen objects for
-each accepted fork.
+The search reads only a few dozen objects for each accepted fork.
 """
 
 from __future__ import annotations
