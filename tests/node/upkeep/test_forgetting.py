@@ -18,6 +18,7 @@ from stele.client import BlockingClient
 from storage import directory
 from storage.check import fsck
 from storage.check.findings import no_progress
+from storage.downgrade import downgrade
 from storage.errors import RecoveryNeeded, StoreDamaged, StoreRemoved
 from storage.format_upgrade import silent
 from storage.store import Store
@@ -92,6 +93,8 @@ def test_a_store_behind_its_mark_can_be_repaired_or_recovered(config, tmp_path):
     older.rename(database)
     with pytest.raises(NotRecovered):
         recover(ServedNode(tmp_path, {"cluster": "other"}).config, "a slip", lambda: None)
+    with pytest.raises(StoreDamaged, match="lost synced writes"):
+        downgrade(config.data_dir, silent)
     with pytest.raises(StoreDamaged):
         starts_with_data(config)
     aside, _ = repair(shutil.copytree(config.data_dir, tmp_path / "copy"), force=False, progress=no_progress)
