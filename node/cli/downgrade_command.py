@@ -10,6 +10,7 @@ from node import limits
 from node.cli.checking import show_progress
 from node.cli.exits import EXIT_OK, EXIT_USAGE, fail
 from node.fatal import ending_of
+from node.upkeep.restored import note_unstarted
 from storage import downgrade as storage_downgrade
 from storage.errors import FormatUnknown, NotAStore, OwnedByOther, RestoreUnfinished, StorageError, StoreInUse
 
@@ -17,9 +18,10 @@ from storage.errors import FormatUnknown, NotAStore, OwnedByOther, RestoreUnfini
 def downgrade(directory: Path, /) -> int:
     """Convert the data of a stopped node to the format of release 0.6.0, with all writes.
 
-    Afterwards, start the node with 0.6.0; this release would convert the data back. The command needs about
-    100 free bytes for each document, and can be repeated after an interruption. Exits with 0 if 0.6.0 can
-    open the data, 2 if the directory cannot be used, 70 if it is damaged, 74 if the disk is full or fails.
+    Afterwards, start the node with 0.6.0; this release would convert the data back. The command needs 100
+    to 150 free bytes for each document, and up to 1.1 GiB more. It can be repeated after an interruption.
+    Exits with 0 if 0.6.0 can open the data, 2 if the directory cannot be used, 70 if it is damaged, 74 if the
+    disk is full or fails.
 
     Parameters
     ----------
@@ -28,8 +30,12 @@ def downgrade(directory: Path, /) -> int:
     """
     os.umask(os.umask(0o077) | 0o007)  # Other users must not read the database.
     try:
+        note_unstarted(directory)
         with show_progress() as show:
             was_newer = storage_downgrade.downgrade(directory, lambda *counts: show("documents", *counts))
+    except KeyboardInterrupt:
+        sys.stderr.write("interrupted; repeat the command before you start release 0.6.0\n")
+        raise
     except StoreInUse as error:
         return fail(f"{error}; stop the node first", EXIT_USAGE)
     except (FormatUnknown, NotAStore, OwnedByOther, RestoreUnfinished, PermissionError) as error:

@@ -2,6 +2,7 @@
 
 import os
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -79,6 +80,16 @@ def test_a_downgrade_is_repeated_once_the_disk_has_room(data_dir, monkeypatch, c
     with monkeypatch.context() as full:
         full.setattr(directory, "free_size_bytes", lambda _: 0)
         assert downgrade(data_dir) == 74
+    assert "repeat the command" in capsys.readouterr().err
+    assert downgrade(data_dir) == 0
+    check_with_release(data_dir)
+
+
+def test_a_downgrade_is_repeated_after_an_interruption(data_dir, monkeypatch, capsys):
+    with monkeypatch.context() as patch:
+        patch.setattr("storage.engine.Engine.drop_map_family", Mock(side_effect=KeyboardInterrupt))
+        with pytest.raises(SystemExit, match="130"):
+            downgrade(data_dir)
     assert "repeat the command" in capsys.readouterr().err
     assert downgrade(data_dir) == 0
     check_with_release(data_dir)

@@ -22,6 +22,7 @@ from storage.downgrade import downgrade
 from storage.errors import RecoveryNeeded, StoreDamaged, StoreRemoved
 from storage.format_upgrade import silent
 from storage.store import Store
+from tests.commands import steled
 from tests.node.served import ServedNode
 
 pytestmark = pytest.mark.system
@@ -76,6 +77,12 @@ def test_a_backup_votes_only_after_a_successful_recovery(config, running):
     running.clear()
     recover(config, "a fire", lambda: None)
     assert starts_with_data(config)
+
+
+def test_a_downgrade_does_not_let_a_backup_vote(config, running):
+    steled("downgrade", config.data_dir)
+    with pytest.raises(RecoveryNeeded):
+        starts_with_data(config)
 
 
 def test_a_backup_that_an_earlier_release_has_started_still_starts(config, running):
