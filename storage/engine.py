@@ -13,6 +13,7 @@ import os
 import re
 import resource
 import stat
+import sys
 import threading
 import time
 from bisect import bisect_left
@@ -44,7 +45,7 @@ from rocksdict import (
 from storage import disk, keys, limits
 from storage.cache_sizes import OF_TOOLS, CacheSizes
 from storage.clean_end import has_ended_cleanly
-from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged, StoreInUse
+from storage.errors import FilesRemain, RewriteDeferred, StorageFailed, StoreDamaged, StoreInUse
 from storage.failures import failure, is_locked, opening_failure
 from storage.log_records import check_log_records, newest_log_named
 from storage.sync_mark import LOG_ROWS, LogEnd, Position, SyncMark
@@ -190,11 +191,13 @@ class Engine:
         *,
         read_only: bool = False,
         with_log: bool = True,
+        with_maps: bool = True,
         cache_sizes: CacheSizes = OF_TOOLS,
     ) -> None:
         """Opens (and creates, unless `read_only`) the database in `path`.
 
         A read-only database without `with_log` ignores the files of the Raft log: do not use `raft_rows`.
+        Without `with_maps`, it ignores the files of the state maps, and lacks their rows.
         Raises `StoreInUse` when another process holds it, `StorageFailed` when it cannot be opened.
         """
         self._path = path
@@ -232,7 +235,7 @@ class Engine:
             for file in (*path.glob("*.log"), *path.glob("MANIFEST-*")):
                 check_log_records(file)
             # Release 0.6.0 cannot open a database with this family, so an old one gets it only for a write.
-            if not (path / "CURRENT").exists() or MAP_FAMILY in Rdict.list_cf(str(path)):
+            if not (path / "CURRENT").exists() or (with_maps and MAP_FAMILY in Rdict.list_cf(str(path))):
                 families[MAP_FAMILY] = self._map_options
             self._database = Rdict(str(path), self._options, column_families=families, access_type=access)
             self._map = self._database.get_column_family(MAP_FAMILY) if MAP_FAMILY in families else None
@@ -519,6 +522,7 @@ class Engine:
             if (name := file["name"].lstrip("/")) in old
             for start, end in ranges
             if file["start_key"] < end and start <= file["end_key"]
+            if _is_in_map(file["start_key"]) == _is_in_map(start)
         ]
 
     def _merged(self, ranges: Sequence[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
@@ -555,12 +559,15 @@ class Engine:
         RocksDB releases its lock only once nothing refers to the database, so all handles are deleted.
         """
         self.raft_rows.close()
+        handled = sys.exception()
         try:
             if not self._is_cancelled:  # Closing flushes first, which fails then.
                 for each in (self._raft, *reversed(self._state_families)):
                     each.close()
         except Exception as error:
-            raise failure("cannot close", error) from error
+            if not isinstance(handled, StorageFailed):
+                raise failure("cannot close", error) from error
+            handled.add_note(f"cannot close: {error}")  # Only the first failure names the cause.
         finally:
             del self._raft, self._raft_handle, self._map, self._database
 

@@ -11,6 +11,7 @@ import pytest
 
 from storage import keys, limits
 from storage.engine import Engine
+from storage.errors import StorageFailed
 
 NODE, DEEP_NODE = keys.state_node(1, 1), keys.state_node(1, 1 << 200)
 ROWS = {b"B1": b"before", NODE: b"node", DEEP_NODE: b"deep node", b"t1": b"after"}
@@ -79,3 +80,23 @@ def test_pacing_sees_full_memtables_of_the_map(engine: Engine, monkeypatch: pyte
     with monkeypatch.context() as patch:
         patch.setattr(engine, "_map", Mock(property_int_value=full.get))
         assert engine.are_memtables_full
+
+
+def test_a_rewrite_of_the_map_ignores_a_file_of_other_rows_that_spans_its_keys(engine: Engine) -> None:
+    engine.flush()
+    batch, bounds = engine.batch(), (keys.STATE_NODES, keys.end_of(keys.STATE_NODES))
+    batch.delete_range(*bounds)
+    engine.write(batch)
+    engine.rewrite([bounds])
+    assert not any(b"deep node" in file.read_bytes() for file in engine.path.iterdir())
+
+
+@pytest.mark.parametrize("has_failed", [False, True])
+def test_a_failed_close_does_not_hide_an_earlier_failure(tmp_path: Path, has_failed: bool) -> None:
+    engine = Engine(tmp_path / "db")
+    engine._map = Mock(
+        flush=Mock(side_effect=Exception("first")), close=Mock(side_effect=Exception("second"))
+    )
+    work = engine.flush if has_failed else engine.batch
+    with pytest.raises(StorageFailed, match="first" if has_failed else "second"), closing(engine):
+        work()
