@@ -283,7 +283,8 @@ class Config:
         week older than earlier ones. Needed only after the clocks of a majority were wrong together.
     disk_reserve_mib
         MiB of free space that are kept on the disk of data_dir. With less, this node accepts no writes as
-        leader, and transfers the leadership if another node has room. Reads and deletions continue.
+        leader, and transfers the leadership if another node has room. Reads and deletions continue. With
+        millions of documents, the node keeps up to 1,024 MiB even if this is less.
     scrub_rows_per_s
         Revisions, buckets and checkpoints that the background scrub checks a second. 0 turns it off. By
         default, it paces itself to at least one round a week, with up to a twentieth of a core.

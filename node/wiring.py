@@ -245,6 +245,7 @@ class Services:
             config.disk_reserve_mib << 20,
             replica,
             on_check=replica.save_space,
+            map_size_bytes=lambda: store.engine.map_size_bytes,
         )
         replica.on_notice(self.disk_space.take)
         # A new leader has not applied all proposals of the previous one yet.

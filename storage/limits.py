@@ -191,6 +191,12 @@ smaller blocks, larger files and a larger base level than the other rows.
 """
 RAFT_WRITE_BUFFER_SIZE_BYTES = 16 << 20
 WAL_SIZE_BYTES_MAX = 256 << 20
+MAP_WORK_SIZE_BYTES_MAX = (
+    MAP_BASE_LEVEL_SIZE_BYTES + MAP_LEVEL_ZERO_FILES * WRITE_BUFFER_SIZE_BYTES + WAL_SIZE_BYTES_MAX
+)
+"""The free space that writes to large state maps need. A compaction of level 0 rewrites the whole base level,
+and keeps its input files until it ends.
+"""
 OPEN_FILES_MIN = 256
 OPEN_FILES_SHARE = 1 / 16
 """The fraction of the process's open-file limit that a database may use. It gets at least OPEN_FILES_MIN."""

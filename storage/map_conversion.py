@@ -32,13 +32,11 @@ BATCH_ROWS = 16_384
 """The documents that a conversion writes in one batch."""
 DOCUMENT_SIZE_BYTES = 100
 """The space that a document takes in a map of either format, at most."""
-WORK_SIZE_BYTES_MAX = 1 << 30
-"""The most space that write-ahead logs and compactions take during a conversion."""
 
 _OLD_LEVEL_MAX = POSITION_BITS // BITS_PER_LEVEL
 _PART_LEVEL = 6
 """A downgrade reads subtrees of this level. Each has a 4,096th of the documents."""
-_REPLAYED_BLOCKS_MAX = 1_024
+_REPLAYED_BLOCKS_MAX = 128
 _old_key = struct.Struct(">cII").pack
 
 Counter = Callable[[int], None]
@@ -56,16 +54,21 @@ def count_old_documents(engine: Engine, on_bucket: Callable[[], None]) -> int:
 
 def check_room(engine: Engine, size_bytes: int) -> None:
     """Raise DiskSpaceShort unless the disk has room to write maps of this size beside the present ones."""
-    needed = size_bytes + min(size_bytes, WORK_SIZE_BYTES_MAX) + limits.START_DISK_FREE_SIZE_BYTES_MIN
+    work_size_bytes = min(size_bytes, limits.MAP_WORK_SIZE_BYTES_MAX)
+    needed = size_bytes + work_size_bytes + limits.START_DISK_FREE_SIZE_BYTES_MIN
     if (free := directory.free_size_bytes(engine.path)) < needed:
+        # An open database allocates its write-ahead log ahead, by an amount that varies.
+        lacking = needed - free + 2 * limits.WRITE_BUFFER_SIZE_BYTES
         raise DiskSpaceShort(
-            f"{free >> 20:,} MiB are free in {engine.path}, but the conversion of its format needs "
-            f"{needed >> 20:,} MiB"
+            f"the conversion of the format of {engine.path} needs {lacking >> 20:,} MiB more than are free"
         )
 
 
 def write_new_maps(engine: Engine, count: Counter) -> None:
-    """Write the maps of format 16 beside those of format 15. Raises InvariantBroken and StorageFailed."""
+    """Write the maps of format 16 beside those of format 15. Raises InvariantBroken and StorageFailed.
+
+    Without maps of format 15, all rows come from the journals.
+    """
 
     def write(sealed: SealedRows) -> None:
         sealed.add_to(batch := engine.batch())

@@ -3,7 +3,7 @@
 A node with a full disk stops, and the disks of all replicas fill up at about the same time. So the leader
 refuses commands that add data unless both the leader and a majority still have their reserve free. Changes
 of rules and erasures may use a part of the reserve; seals, compactions and deletions of ledgers may use all
-of it.
+of it. The reserve grows with the state maps, because their compactions are the largest.
 
 A series (one ledger per day, month or year) lists its ledgers in a separate ledger. Deleting an old ledger
 requires a write to that list, so such writes may use as much of the reserve as erasures.
@@ -46,6 +46,7 @@ from storage.commands import (
     UndropTable,
 )
 from storage.directory import free_size_bytes
+from storage.limits import MAP_WORK_SIZE_BYTES_MAX
 
 _log = structlog.get_logger("node.disk_space")
 
@@ -95,9 +96,11 @@ class DiskSpace:
         monotonic_s: Callable[[], float] = time.monotonic,
         *,
         on_check: Callable[[bool], None] = lambda is_low: None,
+        map_size_bytes: Callable[[], int] = lambda: 0,
     ) -> None:
         self._on_check = on_check
-        self.reserve_size_bytes = reserve_size_bytes
+        self._map_size_bytes = map_size_bytes
+        self.reserve_size_bytes = self._reserve_size_bytes_min = reserve_size_bytes
         self._node_id = node_id
         self._data_dir = data_dir
         self._replica = replica
@@ -142,8 +145,8 @@ class DiskSpace:
             return None
         return (
             f"{free >> 20} MiB are free on the disk of {self._data_dir}. "
-            f"Below {self.reserve_size_bytes >> 20} MiB (disk_reserve_mib), the node accepts no writes as "
-            "leader; it stops when the disk is full"
+            f"Below {self.reserve_size_bytes >> 20} MiB (at least disk_reserve_mib), the node accepts no "
+            "writes as leader; it stops when the disk is full"
         )
 
     def shortage(self) -> str | None:
@@ -176,6 +179,8 @@ class DiskSpace:
     def check(self) -> None:
         """Notify peers if this node's disk is low, and decide whether to refuse client writes as leader."""
         self._told.pop(self._node_id, None)
+        for_maps = min(2 * self._map_size_bytes(), MAP_WORK_SIZE_BYTES_MAX)
+        self.reserve_size_bytes = max(self._reserve_size_bytes_min, for_maps)
         try:
             low = DiskLow(self.free_size_bytes, self.reserve_size_bytes)
         except OSError as error:
@@ -241,5 +246,5 @@ def _is_record_of_series(command: Transact) -> bool:
 def _described(member_id: str, low: DiskLow) -> str:
     return (
         f"the disk of {member_id} has {low.free_size_bytes >> 20} MiB free, and its reserve "
-        f"(disk_reserve_mib) is {low.reserve_size_bytes >> 20} MiB"
+        f"(at least disk_reserve_mib) is {low.reserve_size_bytes >> 20} MiB"
     )

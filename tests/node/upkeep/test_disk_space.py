@@ -23,6 +23,8 @@ from storage.commands import (
     SetLedger,
     Transact,
 )
+from storage.engine import Engine
+from tests.node.served import ServedNode
 
 RESERVE_MIB = 512
 PLENTY_MIB = 10_000
@@ -161,3 +163,17 @@ def test_nothing_that_clients_can_repeat_fills_the_disk(monkeypatch: pytest.Monk
         [False, False, True, True, True],
         [False, False, False, False, True],
     ]
+
+
+@pytest.mark.parametrize(("map_mib", "reserve_mib"), [(100, RESERVE_MIB), (400, 800), (9_000, 1_024)])
+def test_the_reserve_has_room_for_a_compaction_of_the_state_maps(tmp_path, monkeypatch, map_mib, reserve_mib):
+    with ServedNode(tmp_path, {"disk_reserve_mib": RESERVE_MIB}) as node:
+        path = f"/v1/ledgers/{node.ledger('cars')}/tables/cars/documents/k"
+        disk = node.node.services.disk_space
+        monkeypatch.setattr(Engine, "map_size_bytes", map_mib << 20)
+        monkeypatch.setattr(disk_space, "free_size_bytes", lambda _: reserve_mib - 1 << 20)
+        node.advance_until(disk.shortage, 1)
+        assert node.ask("PUT", path, {}).status == 503
+        monkeypatch.setattr(disk_space, "free_size_bytes", lambda _: reserve_mib << 20)
+        node.advance_until(lambda: not disk.shortage(), 1)
+        assert node.ask("PUT", path, {}).status == 201
