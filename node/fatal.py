@@ -40,7 +40,8 @@ FATAL_EXIT_CODE = 70
 """EX_SOFTWARE of sysexits.h: an invariant is broken or data is damaged. A restart does not help."""
 
 REBUILD_ADVICE = (
-    "If `steled fsck` finds damage only in the Raft log, `steled recover --rebuild-log` saves the journal"
+    "If `steled fsck` finds damage, `steled recover --rebuild-log` replaces damaged files of the Raft log "
+    "and the state maps, and refuses other damage"
 )
 
 BEGIN_ANEW_ADVICE = (

@@ -42,11 +42,11 @@ def recover_cluster(
 ) -> int:
     """Make a new cluster of one stopped node, after a majority was lost permanently.
 
-    The data is that of a surviving node or standby, or of a backup (stele backup restore), which is verified
-    first. Data that only lost nodes had is lost; the journal and its proofs continue. The lost members must
-    never run again, but keep their data until you have repeated the writes that only they have. Afterwards,
-    start the node and add other nodes. Nothing expires until you have placed the lost holds again, and run
-    stele retention resume. A database that has lost synced writes is accepted with a warning.
+    The data is that of a surviving node or standby, or of a backup (stele backup restore). Data of another
+    node is verified first. Data that only lost nodes had is lost; the journal and its proofs continue. The
+    lost members must never run again, but keep their data until you have repeated the writes that only they
+    have. Afterwards, start the node and add other nodes. Nothing expires until you have placed the lost holds
+    again, and run stele retention resume. A database that has lost synced writes is accepted with a warning.
 
     Parameters
     ----------
@@ -64,6 +64,7 @@ def recover_cluster(
     rebuild_log
         If the Raft log is damaged: verify the journal, and continue it with a new log. Unapplied entries are
         lost from the first unreadable one on. The former database is kept, so this needs room for a copy.
+        State maps with damaged files are computed from the journal again.
     unchecked_ledger
         A ledger that is not verified, so that its damage does not keep the others from being recovered. May
         be repeated.
@@ -120,6 +121,11 @@ def recover_cluster(
         )
     if rebuilt is not None:
         sys.stderr.write(f"warning: {rebuilt.outcome}. The former database is in {rebuilt.kept}\n")
+    elif not done.is_copy:
+        sys.stderr.write(
+            "warning: the data was neither verified nor repaired. If the node has reported damage, check "
+            f"the data before you start it. {REBUILD_ADVICE}\n"
+        )
     if done.silent:
         sys.stderr.write(
             f"warning: something accepts connections for {', '.join(done.silent)}, but no node answers. If "

@@ -6,9 +6,11 @@ interrupted recovery never leaves a node that votes in its former cluster after 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import logging
+from collections.abc import Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from pathlib import Path
 
 from consensus.errors import LogCorrupt
@@ -19,7 +21,10 @@ from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.recovery import NotRecovered, Rebuilt, check_has_database, holds_own_key
 from storage import directory, keys
 from storage.engine import Batch, Engine
+from storage.erased_ranges import under
 from storage.errors import StoreDamaged
+from storage.format_upgrade import reading_rows
+from storage.map_conversion import write_new_maps
 from storage.store import Store
 from storage.sync_mark import read_mark
 
@@ -52,15 +57,29 @@ def rebuilt_store(config: Config) -> Iterator[Rebuilt]:
 
 def _copy_state(source: Path, destination: Path) -> None:
     """Copy all rows but those of the Raft log. Deleting a damaged row would make a compaction read it."""
-    with closing(Engine(source, read_only=True, with_log=False)) as old, closing(Engine(destination)) as new:
-        batch, size_bytes = Batch(), 0
-        for key, row in old.scan(*keys.EVERYTHING):
-            batch.put(key, row)
-            size_bytes += len(key) + len(row)
-            if size_bytes >= _BATCH_SIZE_BYTES:
-                new.write(batch)
-                batch, size_bytes = Batch(), 0
-        new.write(batch, sync=True)
+    opened = partial(Engine, source, read_only=True, with_log=False)
+    with closing(Engine(destination)) as new:
+        with closing(opened(with_maps=False)) as old:
+            _write_rows(new, old.scan(*keys.EVERYTHING))
+        try:
+            with closing(opened()) as old:
+                _write_rows(new, old.scan(*under(keys.STATE_NODES)))
+        except StoreDamaged as error:
+            logging.getLogger(__name__).warning("%s; computing the state maps from the journals", error)
+            new.drop_map_family()
+            with reading_rows():
+                write_new_maps(new, lambda _: None)
+
+
+def _write_rows(engine: Engine, rows: Iterable[tuple[bytes, bytes]]) -> None:
+    batch, size_bytes = Batch(), 0
+    for key, row in rows:
+        batch.put(key, row)
+        size_bytes += len(key) + len(row)
+        if size_bytes >= _BATCH_SIZE_BYTES:
+            engine.write(batch)
+            batch, size_bytes = Batch(), 0
+    engine.write(batch, sync=True)
 
 
 def _write_log(config: Config, store: Store) -> str:
@@ -71,7 +90,10 @@ def _write_log(config: Config, store: Store) -> str:
     marked, database = read_mark(config.data_dir), config.data_dir / directory.STORE
     term = 1 if marked is None else marked.log.last_term
     log = begin_log(store.raft_rows, store.machine.applied_index, term, _recorded_members(config, store))
-    with suppress(StoreDamaged, LogCorrupt), closing(Engine(database, read_only=True)) as old:
+    with (
+        suppress(StoreDamaged, LogCorrupt),
+        closing(Engine(database, read_only=True, with_maps=False)) as old,
+    ):
         copy_later_entries(old.raft_rows, log)
     log.sync()
     rebuilt = f"the Raft log was rebuilt up to entry {log.last_index}"

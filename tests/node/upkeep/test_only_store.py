@@ -19,7 +19,7 @@ from node.upkeep.recovery import open_store
 from node.upkeep.store_watch import warn_if_peers_are_missing
 from storage import directory, keys
 from storage.commands import CreateLedger, encode_group
-from storage.engine import Batch
+from storage.engine import Batch, Engine
 from storage.errors import StoreMissing
 from storage.format_upgrade import silent
 from storage.snapshot.copy import StoreCopy
@@ -163,6 +163,19 @@ def log_tables(data):
     return sorted(each for each in data.glob("store/*.sst") if b"raft" in each.read_bytes()[-2000:])
 
 
+def seal_a_document(data):
+    with ServedNode(data.parent) as node:
+        assert node.ask("PUT", "/v1/ledgers/cars/tables/cars/documents/k", {}).status == 201
+        assert node.ask("GET", "/v1/ledgers/cars/checkpoint").status == 200
+
+
+def map_table(data):
+    with closing(Engine(data / "store", read_only=True)) as engine:
+        files = engine._database.live_files()
+    name = max(each["name"] for each in files if each["start_key"].startswith(keys.STATE_NODES))
+    return data / "store" / name.lstrip("/")
+
+
 def flip(file, offset=10):
     content = bytearray(file.read_bytes())
     content[offset] ^= 1
@@ -205,22 +218,34 @@ def test_a_journal_outlives_its_raft_log(node, data, capsys, offset):
     assert steled(["fsck", str(data)]) == 0
 
 
-def test_a_rebuild_copies_the_state_map(node, data):
-    with node:
-        assert node.ask("PUT", "/v1/ledgers/cars/tables/cars/documents/k", {}).status == 201
-        assert node.ask("GET", "/v1/ledgers/cars/checkpoint").status == 200
+@pytest.mark.parametrize("damage", ["log", "map block", "map footer", "missing map file"])
+def test_a_rebuild_has_the_same_state_map(node, data, damage):
+    seal_a_document(data)
     with closing(Store.open(data)) as store:
         number = store.ledger("cars").number
         before = stored_nodes(store.engine, number)
     assert before
-    flip(log_tables(data)[0])
+    table = log_tables(data)[0] if damage == "log" else map_table(data)
+    if damage == "missing map file":
+        table.unlink()
+    else:
+        flip(table, -1 if damage == "map footer" else 10)
+    assert steled(["fsck", str(data)]) == 1
     assert recover(node, "--rebuild-log") == 0
     with closing(Store.open(data)) as store:
         assert stored_nodes(store.engine, number) == before
 
 
+def test_a_recovery_says_when_it_has_not_verified_the_data(node, capsys):
+    assert recover(node) == 0
+    assert "steled fsck" in capsys.readouterr().err
+    assert recover(node, "--rebuild-log") == 0
+    assert "steled fsck" not in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("is_readable", [True, False])
 def test_an_unapplied_entry_is_kept_or_reported(node, data, capsys, is_readable):
+    seal_a_document(data)
     stamps = Stamps()
     at = stamps.now_us()
     create = CreateLedger("late", stamps.ledger_id(), stamps.transaction_id(at), at, "root", False)
@@ -228,7 +253,9 @@ def test_an_unapplied_entry_is_kept_or_reported(node, data, capsys, is_readable)
         log = DurableLog(store.raft_rows)
         log.append_new(log.current_term, Kind.REGULAR, encode_group([create], at))
         log.sync()
+    of_map = map_table(data)
     flip(log_tables(data)[0 if is_readable else -1])
+    of_map.unlink()
     assert recover(node, "--rebuild-log") == 0
     assert ("are lost" in capsys.readouterr().err) != is_readable
     with node:
