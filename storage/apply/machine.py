@@ -86,7 +86,7 @@ class LedgerMachine:
         self._map_cache = NodeCache(disk.cache_sizes.buckets_size_bytes)
         self._ahead_of_disk = False
         self.ledgers: dict[str, LedgerState] = load_ledgers(disk, self._map_cache)
-        saved_tree.erase(disk, (state.number for state in self.ledgers.values()))
+        saved_tree.erase(disk)
         stored_index = disk.get(keys.APPLIED_INDEX)
         self._applied_index = 0 if stored_index is None else rows.U64.unpack(stored_index)[0]
         stored_next = disk.get(keys.NEXT_LEDGER)

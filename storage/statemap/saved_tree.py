@@ -8,7 +8,6 @@ that seal, checks every hash up to the root, and then deletes the saved copy, wh
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable
 
 from storage import keys
 from storage.disk import Disk, Rows
@@ -38,12 +37,13 @@ def read(disk: Rows, number: int, sealed: Sealed) -> StateTree | None:
     return tree
 
 
-def erase(disk: Disk, numbers: Iterable[int]) -> None:
-    """Deletes all state map trees that were saved at shutdown for these ledgers, outdated ones included."""
-    for number in numbers:
-        batch, prefix = disk.batch(), keys.of_ledger(keys.SAVED_TREES, number)
-        found = [key for key, _ in disk.scan(prefix, keys.end_of(prefix))]
-        for key in found:
-            batch.delete(key)
-        if found:
-            disk.write(batch)
+def erase(disk: Disk) -> None:
+    """Deletes all state map trees that were saved at shutdown, outdated ones included.
+
+    With a tombstone for each page, every scan that ends before these rows would step over all of them.
+    """
+    bounds = keys.SAVED_TREES, keys.end_of(keys.SAVED_TREES)
+    if disk.last(*bounds) is not None:
+        batch = disk.batch()
+        batch.delete_range(*bounds)
+        disk.write(batch)

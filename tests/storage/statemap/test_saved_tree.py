@@ -62,6 +62,14 @@ def test_a_start_after_a_clean_stop_reads_no_bucket(
     served(replica)
 
 
+def test_a_start_leaves_no_tombstone_for_each_page(driver: Driver) -> None:
+    load(driver, 10)
+    driver.store.machine.finish()
+    assert len(saved(driver.store.engine, driver.store.machine.ledgers[LEDGER].number)) > 1
+    driver.reopen()
+    assert driver.store.engine._database.property_int_value("rocksdb.num-deletes-active-mem-table") == 0
+
+
 def test_a_store_goes_on_after_any_stop(driver: Driver) -> None:
     straight = Driver(driver.path.with_name("straight"))
     straight.create("cars", "people")
