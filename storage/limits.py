@@ -223,7 +223,7 @@ SEAL_KEYS = 4_096
 SEAL_SLICE_KEYS = 96
 """Once this many keys have changed, they are hashed into the state map ahead of its next root computation.
 
-The number is less than the size of a small bulk load chunk, so that this work does not pile up.
+The number is less than the size of two small bulk load chunks, so that this work does not pile up.
 """
 
 SEAL_STAGED_ROWS_MAX = 4 * SEAL_KEYS
