@@ -136,6 +136,8 @@ def create_report(
         )
     if report.unlisted:
         complain(f"{report.unlisted} erasures or changes are not listed: make reports of shorter periods")
+    if report.unlisted_expiries:
+        complain(f"of these, {report.unlisted_expiries} are expiries")
     warn_of_early_erasures(report.journal.early_erasures)
     warn_of_unkept_contexts(report.journal.unkept_contexts)
     if report.is_verified:
@@ -273,13 +275,12 @@ def _examined(
 
 def _uncleared(client: BlockingClient, journal: JournalReport) -> list[str]:
     """Ids of nodes that may still store erased contents. Checks the last erasure, as nodes work in order."""
-    listed = [each.seq for each in (*journal.erasures.events, *journal.later_erasures.events)]
-    if journal.erased_parts.last_seq is not None:
-        listed.append(journal.erased_parts.last_seq)
-    if not listed or journal.verdict != "verified":
+    kinds = journal.erasures, journal.later_erasures, journal.erased_parts
+    last_seqs = [each.last_seq for each in kinds if each.last_seq is not None]
+    if not last_seqs or journal.verdict != "verified":
         return []
     try:
-        replicas = client.ledger(journal.ledger).erasure(max(listed), verify=False).replicas
+        replicas = client.ledger(journal.ledger).erasure(max(last_seqs), verify=False).replicas
     except (NotFound, Forbidden):
         replicas = []
     if not replicas:

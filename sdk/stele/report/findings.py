@@ -36,6 +36,9 @@ LISTED_MAX = 10_000
 SUSPECT_DOCUMENTS_MAX = 5
 """The most documents that a report names when it describes an invalid block."""
 
+_NODE_PRINCIPAL = "stele"
+"""The author of the erasures that nodes make themselves. No client can have this name."""
+
 
 class Period(msgspec.Struct, frozen=True):
     """The time range that a report covers. Times have the format of block headers; `end` is exclusive."""
@@ -68,6 +71,28 @@ class Listing(msgspec.Struct):
         self.count += 1
         if len(self.events) < LISTED_MAX:
             self.events.append(event)
+
+
+class ErasureListing(Listing):
+    """A list of erasures. Expiries have LISTED_MAX places of their own, so they hide no requested erasure.
+
+    `expired` counts the expiries, and `last_seq` is the newest erasure. Both include unlisted events.
+    """
+
+    expired: int = 0
+    last_seq: int | None = None
+
+    def add(self, event: Event) -> None:
+        is_expiry = event.by == _NODE_PRINCIPAL
+        self.count += 1
+        self.expired += is_expiry
+        self.last_seq = max(event.seq, self.last_seq or 0)
+        if (self.expired if is_expiry else self.count - self.expired) <= LISTED_MAX:
+            self.events.append(event)
+
+    @property
+    def unlisted_expiries(self) -> int:
+        return max(0, self.expired - LISTED_MAX)
 
 
 class Writer(msgspec.Struct, frozen=True):
@@ -154,13 +179,13 @@ class JournalReport(msgspec.Struct, kw_only=True):
     """Maps the id of each write-once table in the whole journal to the block that made it write-once."""
     timestamps: Timestamps | None = None
     """What outside timestamps prove. Set only for the ledger that the report is about."""
-    erasures: Listing = msgspec.field(default_factory=Listing)
+    erasures: ErasureListing = msgspec.field(default_factory=ErasureListing)
     erased_parts: ErasedParts = msgspec.field(default_factory=ErasedParts)
     """A summary of the erasures of attachment chunks and manifests in the reporting period.
 
     The documents that owned the attachments are listed individually in `erasures`.
     """
-    later_erasures: Listing = msgspec.field(default_factory=Listing)
+    later_erasures: ErasureListing = msgspec.field(default_factory=ErasureListing)
     """Erasures after the period, of contents that were written in it."""
     erased_documents: dict[str, int] = {}
     """Maps each user table's id to the number of distinct documents in `erasures` and `later_erasures`."""
@@ -251,6 +276,11 @@ class Report(msgspec.Struct, kw_only=True):
                 each.recoveries,
             )
         )
+
+    @property
+    def unlisted_expiries(self) -> int:
+        """How many of the `unlisted` events are expiries."""
+        return self.journal.erasures.unlisted_expiries + self.journal.later_erasures.unlisted_expiries
 
     @property
     def is_verified(self) -> bool:
