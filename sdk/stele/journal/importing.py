@@ -35,6 +35,8 @@ from stele.rules.system import ATTACHMENTS_TABLE, is_roots_name
 
 _POLL_S = 0.1
 _STALLED_S = 300.0
+_COMPARED_SIZE_BYTES = 64 << 10
+"""About how much of an interrupted import one request reads back."""
 
 CHUNK_SIZE_BYTES = 1 << 20
 """The size of the export lines that one request sends."""
@@ -176,21 +178,33 @@ def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Ite
     Replayed erasures are numbered from the cut-off point. So the check compares the `erased` block numbers in
     the lines with those in the `size` blocks already imported.
     """
+    marks: dict[int, list[int | None]] = {}
     for line in lines:
         block = _decode(line)
         if block.header.seq >= size:
             yield line
             break
         if any(each.erased >= size for each in block.revisions):
-            stored = ledger.block(block.header.seq, verify=False)["revisions"]
-            pairs = zip(stored, block.revisions, strict=False)
-            if any(there.get("erased", here.erased) != here.erased for there, here in pairs):
+            seq = block.header.seq
+            if seq not in marks:
+                # Expiry marks long runs of blocks, and a request for each block would take hours.
+                marks = _erasure_marks(ledger, seq, min(size - seq, 1 + _COMPARED_SIZE_BYTES // len(line)))
+            pairs = zip(marks.get(seq, ()), block.revisions, strict=False)
+            if any(there not in (None, here.erased) for there, here in pairs):
                 raise Conflict(
                     f"ledger {ledger.name!r} has blocks of an interrupted import with another end: repeat "
                     "that import, or use another cluster"
                 )
         yield line
     yield from lines
+
+
+def _erasure_marks(ledger: BlockingLedger, from_seq: int, count: int) -> dict[int, list[int | None]]:
+    """For each of `count` blocks, the blocks that have erased its revisions, or None."""
+    return {
+        block["header"]["seq"]: [each.get("erased") for each in block["revisions"]]
+        for block in ledger.blocks(from_seq, limit=count, verify=False)
+    }
 
 
 def _check_not_original(

@@ -13,6 +13,7 @@ from stele.client import BlockingLedger, VerificationFailed
 from stele.common.observer import Observer
 from stele.encryption import Identities
 from stele.format.names import make_table_id, table_name
+from stele.journal.spilled_store import spilled_store
 from stele.journal.verifying import VerifiedExport, verify_journal
 from stele.period.listing import inventory_of
 from stele.period.records import Period
@@ -22,6 +23,7 @@ from stele.verify import shape
 from stele.verify.export import ExportReport
 from stele.verify.history import CATALOGUE
 from stele.verify.merkle import TreeBuilder, leaf_hash
+from stele.verify.store import Map
 
 _decoder = msgspec.json.Decoder(shape.Block)
 
@@ -49,7 +51,8 @@ class Tally:
         self.erasures = 0
         self.erased: list[tuple[datetime, datetime]] = []
         """(time written, time erased) for each erasure, except in tables that erase automatically."""
-        self._awaited: dict[int, datetime] = {}
+        self._awaited = Map(spilled_store().scratch, None, int, datetime)
+        """For each erasure block still to be read, when its newest revision was written."""
         self._expiring: set[str] = set()
 
     def read(self, line: bytes) -> None:
