@@ -7,7 +7,7 @@ In an imported ledger, the numbering skips the blocks that create tables between
 QLDB's numbers and digests stay valid. If Stele wrote the export, the numbering also skips the blocks that
 finish the import, so the ledger keeps the export's digest until it is changed.
 
-A node computes a journal's tree on first use, and caches it: 72 bytes for each block.
+A node computes a journal's tree on first use, and caches it (strand_tree.py).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import asyncio
 import base64
 import re
 from array import array
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from dataclasses import dataclass, field
 from time import perf_counter
@@ -24,6 +24,7 @@ from time import perf_counter
 import msgspec
 
 from node.qldb.errors import QldbError
+from node.qldb.strand_tree import StrandTree
 from node.query.qldb_blocks import Address, Block
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure
@@ -47,9 +48,6 @@ QLDB_STRANDS_KEPT = 64
 
 SLICE_S = 0.002
 """Yield to other tasks after this long."""
-
-HASH_SIZE_BYTES = 32
-NO_PREVIOUS = bytes(HASH_SIZE_BYTES)
 
 _entries_hash = re.compile(r"\bentriesHash:\{\{([^}]*)\}\}").search
 _sequence_no = re.compile(r"\bsequenceNo:(\d+)").search
@@ -79,11 +77,11 @@ class Strand:
         self._is_imported = found is not None
         self.first = 0
         self._next = 1 if self._is_imported else 0
-        self._seqs = array("Q")
-        self._levels: list[bytearray] = [bytearray()]
-        """By level, the hashes of complete subtrees of 1, 2, 4, … blocks."""
+        self._tree = StrandTree(self._recomputed_hash)
+        self._run_numbers, self._run_seqs = array("Q"), array("Q")
+        """Where each run of consecutive blocks begins, in the tree and in the journal."""
 
-        self._between: list[int] = []
+        self._between = range(0)
         """Blocks since the last imported block. They get no QLDB number if an imported block follows."""
 
         self._is_as_exported = False
@@ -97,38 +95,38 @@ class Strand:
 
     @property
     def size(self) -> int:
-        return len(self._seqs)
+        return self._tree.size
 
     async def catch_up(self, size: int) -> None:
         """Extend the Merkle tree behind QLDB's digest to cover the ledger's first `size` blocks."""
         async with self._catching_up:
             begun_s = perf_counter()
-            while self._next < size:
-                self._add(self._next)
-                self._next += 1
+            while self._next < size or self._between:
+                if self._next < size:
+                    self._add(self._next)
+                    self._next += 1
+                else:
+                    self._append(self._between[0], self.outline(self._between[0]))
+                    self._between = self._between[1:]
                 if perf_counter() - begun_s > SLICE_S:
                     await asyncio.sleep(0)
                     begun_s = perf_counter()
-            for seq in self._between:
-                self._append(seq, self._own_entries(seq))
-            self._between.clear()
 
     def _add(self, seq: int) -> None:
         outline = self.outline(seq)
-        imported = None if outline is None else imported_block_hash(outline)
-        if outline is not None and imported is not None:
-            self._between.clear()
-            if not self._seqs:
+        if outline is not None and imported_block_hash(outline) is not None:
+            self._between = range(0)
+            if not self.size:
                 number = _sequence_no(outline)
                 self.first = 0 if number is None else int(number[1])
-            self._push(seq, base64.b64decode(imported))
+            self._append(seq, outline)
             self._is_as_exported = self._is_as_exported or is_native(outline)
         elif self._is_imported:
             self._is_as_exported = self._is_as_exported and self._is_of_import(seq)
             if not self._is_as_exported:
-                self._between.append(seq)
+                self._between = range(seq - len(self._between), seq + 1)
         else:
-            self._append(seq, self._own_entries(seq))
+            self._append(seq, outline)
 
     def _is_of_import(self, seq: int) -> bool:
         """Whether the import process, rather than a client, may have added this block.
@@ -142,7 +140,7 @@ class Strand:
             return parse_erasure(block.information).reason == ERASED_AT_ORIGIN
         if not block.leaves:
             return header.kind == "seal"
-        imported = parse_header(self._journal.header(self._seqs[-1]))
+        imported = parse_header(self._journal.header(self.seq(self.size - 1)))
         is_in_step = header.at_us - imported.at_us == seq - imported.seq
         return is_in_step and decode_leaf(block.leaves[0]).table.startswith(CATALOGUE_TABLE)
 
@@ -151,7 +149,7 @@ class Strand:
 
         None if the journal block was not written through QLDB's interfaces.
         """
-        information = self._journal.block(seq).information
+        information = self._journal.information(seq)
         return _information(information).qldb if b'"qldb":' in information else None
 
     def tx_time_us(self, seq: int) -> int | None:
@@ -161,53 +159,50 @@ class Strand:
         found = None if outline is None or is_native(outline) else _tx_time(outline, outline.rfind("txTime:"))
         return None if found is None else parse_time(found[1])
 
-    def _own_entries(self, seq: int) -> bytes:
-        """The entriesHash of a block that was not imported."""
-        outline = self.outline(seq)
+    def _hash(self, seq: int, outline: str | None, previous_hash: bytes) -> bytes:
+        """QLDB's hash of journal block `seq`."""
+        if outline is not None and (imported := imported_block_hash(outline)) is not None:
+            return base64.b64decode(imported)
         found = None if outline is None else _entries_hash(outline)
-        return self._journal.leaf_hash(seq) if found is None else base64.b64decode(found[1])
+        entries_hash = self._journal.leaf_hash(seq) if found is None else base64.b64decode(found[1])
+        return tree.dot(entries_hash, previous_hash)
 
-    def _append(self, seq: int, entries_hash: bytes) -> None:
-        self._push(seq, tree.dot(entries_hash, self.previous_hash(self.size)))
+    def _recomputed_hash(self, number: int, previous_hash: bytes) -> bytes:
+        seq = self.seq(number)
+        return self._hash(seq, self.outline(seq), previous_hash)
 
-    def _push(self, seq: int, block_hash: bytes) -> None:
-        self._seqs.append(seq)
-        found, index = block_hash, self.size - 1
-        for level in range(64):
-            if level == len(self._levels):
-                self._levels.append(bytearray())
-            self._levels[level] += found
-            if index % 2 == 0:
-                return
-            found = tree.dot(self._read(level, index - 1), found)
-            index //= 2
-
-    def _read(self, level: int, index: int) -> bytes:
-        place = index * HASH_SIZE_BYTES
-        return bytes(self._levels[level][place : place + HASH_SIZE_BYTES])
+    def _append(self, seq: int, outline: str | None) -> None:
+        number = self.size
+        self._tree.append(self._hash(seq, outline, self.previous_hash(number)))
+        if not number or self.seq(number - 1) != seq - 1:
+            self._run_numbers.append(number)
+            self._run_seqs.append(seq)
 
     # Below, numbers start at 0 for the first block in the tree.
 
     def block_hash(self, number: int) -> bytes:
-        return self._read(0, number)
+        return self._tree.read(0, number)
 
     def previous_hash(self, number: int) -> bytes:
-        return self._read(0, number - 1) if number else NO_PREVIOUS
+        return self._tree.previous_hash(number)
 
     def digest(self, size: int) -> bytes:
-        return tree.root_of(size, self._read)
+        return tree.root_of(size, self._tree.read)
 
     def proof(self, number: int, size: int) -> list[bytes]:
         """The proof from a block's hash to the digest of `size` blocks."""
-        return tree.path_of(number, size, self._read)
+        return tree.path_of(number, size, self._tree.read)
 
     def address(self, number: int) -> Address:
         return Address(self.id, self.first + number)
 
     def number(self, seq: int) -> int | None:
         """The index of block `seq` in QLDB's view of the journal; None if that view skips it."""
-        place = bisect_left(self._seqs, seq)
-        return place if place < self.size and self._seqs[place] == seq else None
+        run = bisect_right(self._run_seqs, seq) - 1
+        if run < 0:
+            return None
+        number = self._run_numbers[run] + seq - self._run_seqs[run]
+        return number if number < self.size and self.seq(number) == seq else None
 
     def number_of(self, address: IonValue) -> int | None:
         """The number of the block at an address; None if there is none.
@@ -224,7 +219,7 @@ class Strand:
 
     def number_at(self, at_us: int) -> int:
         """The first block whose `blockTimestamp` is not before a time; `size` if there is none."""
-        return bisect_left(self._seqs, at_us, key=self._timestamp_us)
+        return bisect_left(range(self.size), at_us, key=lambda number: self._timestamp_us(self.seq(number)))
 
     def _timestamp_us(self, seq: int) -> int:
         outline = self.outline(seq) or ""
@@ -235,11 +230,12 @@ class Strand:
 
     def seq(self, number: int) -> int:
         """Convert a block's position in the QLDB strand to its number in the ledger's journal."""
-        return self._seqs[number]
+        run = bisect_right(self._run_numbers, number) - 1
+        return self._run_seqs[run] + number - self._run_numbers[run]
 
     def block(self, number: int) -> Block:
         """Read a block's data for GetBlock. `number` is its QLDB sequence number minus `first`."""
-        seq = self._seqs[number]
+        seq = self.seq(number)
         stored = self._journal.block(seq)
         header = parse_header(stored.header)
         outline = self.outline(seq)

@@ -75,3 +75,10 @@ def test_an_application_goes_on_with_its_ledger(
                 found = qldb.get_revision(Name="dmv", **asked)
                 assert ion_hash(read_text(found["Revision"]["IonText"])) == ion_hash(revision)
                 assert tree.follow(revision["hash"], read_text(found["Proof"]["IonText"])) == digest
+
+
+@pytest.fixture(autouse=True)
+def uncached_tiles(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes the node recompute hashes from the journal, as it does in a large ledger."""
+    for name, value in (("TILE_HEIGHT", 1), ("TILE_BLOCKS", 2), ("TILES_CACHED", 0)):
+        monkeypatch.setattr(f"node.qldb.strand_tree.{name}", value)
