@@ -33,6 +33,12 @@ from stele.wire.acts import FILES_UNMATCHED, Act
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.rows import StoredBlock
 
+SEARCH_REVISIONS_MAX = 50_000
+"""A search ends with the block that reaches this many revisions.
+
+It does not count bytes, because its end must disclose no more than the blocks' headers do.
+"""
+
 TURN_COST_MAX = 4_000
 ACT_COST = 20
 SKIPPED_BYTES_PER_COST = 1_024
@@ -69,6 +75,12 @@ class JournalActs:
     key: str | None
     by: str | None
     _has_unmatched_files: bool = False
+    _revisions: int = 0
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the search has read as much as one request may."""
+        return self._revisions >= SEARCH_REVISIONS_MAX
 
     @cached_property
     def _may_audit(self) -> bool:
@@ -106,13 +118,14 @@ class JournalActs:
     def turn(self, seqs: range) -> tuple[list[Act], range]:
         """Search one batch of blocks for events such as erasures and schema changes.
 
-        Stops at the work limit TURN_COST_MAX. Returns the events, and the blocks not yet searched.
+        Stops at TURN_COST_MAX, or when exhausted. Returns the events, and the blocks not yet searched.
         """
         acts, cost = list[Act](), 0
         shows_writes = self._may_audit and not self._may_read(self.table)
         for count, (seq, block) in enumerate(self.journal.blocks(seqs)):
-            if cost > TURN_COST_MAX:
+            if cost > TURN_COST_MAX or self.is_exhausted:
                 return acts, seqs[count:]
+            self._revisions += len(block.leaf_ends)
             leaves = b"".join(block.leaf_ends)
             cost += 1 + len(leaves) // SKIPPED_BYTES_PER_COST
             if self.by is not None and self.by != principal_in(block.information) and _FILES not in leaves:

@@ -59,11 +59,12 @@ async def list_acts(call: Call, query: ActsQuery, views: Views) -> WholeAnswer[A
     search = JournalActs(journal, call.names[0], call.principal, call.read_notes, table, key, by)
     seqs = range(first_seq, last_seq + 1)[:: -1 if query.newest else 1]
     acts, left = list[Act](), seqs[:PAGE_BLOCKS_MAX]
-    while left and len(acts) < PAGE_ACTS:
+    while left and len(acts) < PAGE_ACTS and not search.is_exhausted:
         async with views.reads.turn():
             found, left = search.turn(left)
         acts += found
-    count = PAGE_BLOCKS_MAX if len(acts) < PAGE_ACTS else seqs.index(acts[PAGE_ACTS - 1].block) + 1
+    searched = seqs.index(left[0]) if left else PAGE_BLOCKS_MAX
+    count = searched if len(acts) < PAGE_ACTS else seqs.index(acts[PAGE_ACTS - 1].block) + 1
     acts = [each for each in acts if each.block in seqs[:count]]
     following = seqs[count] if count < len(seqs) else None
     has_source = views.store.view(call.names[0]).table(SOURCE_TABLE) is not None
