@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import AsyncExitStack, asynccontextmanager
 
@@ -19,6 +20,9 @@ _LENGTH_SIZE_BYTES = 4
 _PIECE_SIZE_BYTES_MAX = 1 << 20
 _MADE_WITHIN_S = 120.0
 """Timeout for a database copy to begin. The node first flushes its memtables to files."""
+
+KNOWN_FILES_MAX = 45_000
+"""The most files that a request names. Nodes refuse a request above 4 MiB."""
 
 
 class DatabaseCopy:
@@ -49,10 +53,12 @@ async def open_copy(
 ) -> AsyncGenerator[DatabaseCopy, None]:
     """Start downloading a node's database files, except for the `known` files.
 
-    Raises SteleError, RetryLater, and connection errors of aiohttp.
+    Beyond KNOWN_FILES_MAX, the node sends the smallest known files again. Raises SteleError, RetryLater, and
+    connection errors of aiohttp.
     """
     files = [
-        {"name": each.name, "size_bytes": each.size_bytes, "modified_us": each.modified_us} for each in known
+        {"name": each.name, "size_bytes": each.size_bytes, "modified_us": each.modified_us}
+        for each in heapq.nlargest(KNOWN_FILES_MAX, known, key=lambda each: each.size_bytes)
     ]
     body = encode_json({"database": database, "files": files})
     await transport.until_served()
