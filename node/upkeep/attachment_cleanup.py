@@ -37,6 +37,9 @@ SWEEP_RETRY_S = 2.0
 ABANDONED_INTERVAL_S = 600.0
 """How often the leader looks for abandoned uploads."""
 
+ABANDONED_PAUSE_FACTOR = 10
+"""That search reads all uploads, so the pause after a long search is this many times its duration."""
+
 ERASURES_AT_ONCE = 256
 PARTS_AT_ONCE = 4
 """How many parts of a file, such as chunks, are erased in one batch.
@@ -115,10 +118,13 @@ class AttachmentCleanup:
         return bool(self._store.machine.ledgers[ledger].erasures)
 
     async def run_abandoned(self) -> None:
+        took_s = 0.0
         while True:
-            await asyncio.sleep(ABANDONED_INTERVAL_S)
+            await asyncio.sleep(max(ABANDONED_INTERVAL_S, ABANDONED_PAUSE_FACTOR * took_s))
+            began_s = time.perf_counter()
             if self._replica.is_leader:
                 await self.end_abandoned(self._stamps.now_us())
+            took_s = time.perf_counter() - began_s
 
     async def end_abandoned(self, now_us: int) -> None:
         """Erase the records of uploads that have expired. `run` then erases their chunks."""
