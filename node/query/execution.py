@@ -248,6 +248,7 @@ def execute(
         warn,
         read_ahead,
         prefers_speed=prefers_speed,
+        reads_whole_histories=ask.is_cosigned,  # Replicas of 0.6.0 must sign the same warnings.
         warn_of_erasure=context.warn,
     )
     if planned.past_tables or ask.as_of_us is not None:

@@ -37,6 +37,18 @@ class ByKey(_Read, frozen=True):
     after: str = ""
 
 
+class ByVersions(ByKey, frozen=True):
+    """Requests a document's revisions from version `oldest` to `newest`, or the reverse."""
+
+    oldest: int = 0
+    newest: int = INTEGER_MAX
+    descending: bool = False
+
+
+class TimesAscend(_Request, frozen=True):
+    """Asks whether the ledger's clock was never set back."""
+
+
 class Scan(_Read, frozen=True):
     """Requests the documents whose keys begin with `prefix`, continuing from the cursor `after`."""
 
@@ -104,6 +116,13 @@ class Total(_Request, frozen=True):
     ranges: _Ranges
 
 
+class CountEntries(_Request, frozen=True):
+    """Requests the number of entries in ranges of an index, as a `total`. The node may decline."""
+
+    index: str
+    ranges: _Ranges
+
+
 class GroupTotals(_Request, frozen=True):
     """Requests counts and sums grouped by an index's first `fields` fields. `place` is the cursor."""
 
@@ -150,7 +169,7 @@ class TakeNumbers(_Request, frozen=True):
     count: int
 
 
-DocumentRead = ByKey | Scan | ByIndex
+DocumentRead = ByKey | ByVersions | Scan | ByIndex
 
 Wanted = (
     DocumentRead
@@ -160,6 +179,8 @@ Wanted = (
     | HoldIndex
     | WeighRanges
     | Total
+    | CountEntries
+    | TimesAscend
     | GroupTotals
     | PastDeclaration
     | WalkChanges
@@ -209,6 +230,7 @@ class Page(msgspec.Struct, frozen=True):
     prefers_scan: bool = False
     numbers: Sequence[int] = ()
     warnings: Sequence[str] = ()
+    times_ascend: bool = False
 
     @property
     def count(self) -> int:

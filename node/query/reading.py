@@ -14,6 +14,7 @@ from node.query.codec import Codec, JsonCodec
 from node.query.pages import (
     ByIndex,
     ByKey,
+    CountEntries,
     GroupTotals,
     HasTarget,
     HoldIndex,
@@ -85,13 +86,15 @@ class Tables(dict[str | Past, Documents]):
         read_ahead: ReadAhead = lambda wanted: None,
         *,
         prefers_speed: bool = False,
+        reads_whole_histories: bool = False,
         warn_of_erasure: Callable[[str], None] = lambda warning: None,
     ) -> None:
         """Make the tables in `found` readable for one statement.
 
         `missing_indexes` maps a table to the statement that creates its missing index. Scanning more than
         `scanned_max` documents of such a table calls `warn`, or raises IndexMissing if `warn` is None.
-        `prefers_speed` allows reading extra documents to save time.
+        `prefers_speed` allows reading extra documents to save time. With `reads_whole_histories`, ORDER BY
+        with LIMIT skips no revision.
         """
         super().__init__()
         self._ask = read_pages
@@ -101,6 +104,7 @@ class Tables(dict[str | Past, Documents]):
         self._warn = warn
         self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
+        self._reads_whole_histories = reads_whole_histories
         self._scanned: Counter[str] = Counter()
         self._taken_keys: dict[str, set[str]] = defaultdict(set)
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
@@ -180,6 +184,9 @@ class Tables(dict[str | Past, Documents]):
                 subtotals=indexes.subtotals,
             )
             found.indexes, found.is_large = indexes, schema.documents > KEPT_DOCUMENTS_MAX
+            found.count_entries = indexes.count_entries
+            if not self._reads_whole_histories:
+                found.revisions = reader.revisions
             if self._prefers_speed:
                 found.in_any_order = reader.in_any_order
             if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
@@ -255,6 +262,12 @@ class _Indexes:
             return 0, 0
         (page,) = self._ask([Total(self._table.name, index, tuple(wanted))])
         return None if page.total is None else (page.total[0], int(page.total[1]))
+
+    def count_entries(self, index: str, wanted: Sequence[index_keys.Range]) -> int | None:
+        if any(len(bound) > INDEX_VALUES_SIZE_BYTES_MAX for each in wanted for bound in each):
+            return None  # This bounds the request's size.
+        (page,) = self._ask([CountEntries(self._table.name, index, tuple(wanted))])
+        return None if page.total is None else page.total[0]
 
     def subtotals(
         self, index: str, ranges: Sequence[index_keys.Range], fields: int

@@ -14,11 +14,13 @@ from node.query.codec import Codec
 from node.query.pages import (
     ByIndex,
     ByKey,
+    ByVersions,
     DocumentRead,
     Page,
     ReadAhead,
     ReadPages,
     Scan,
+    TimesAscend,
     WalkChanges,
     WeighRanges,
     history_after,
@@ -28,6 +30,7 @@ from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.plan.index_entries import entries_in
+from stele.query.plan.index_reading import RevisionWalk
 from stele.query.plan.past import History, Snapshot
 from stele.query.syntax.tree import Name
 from stele.query.values import ranges
@@ -156,6 +159,17 @@ class TableReader(Pager):
 
     def one(self, key: str) -> Iterator[_Pair]:
         return self._documents(self._with_key(key))
+
+    def revisions(self, walk: RevisionWalk) -> Iterator[_Pair] | None:
+        """A part of one document's history; None if the key is invalid, or the times may be out of order."""
+        whole = self._wanted
+        if not self._with_key(walk.key):
+            return None
+        if walk.by_time and not self._read_pages([TimesAscend(whole.table)])[0].times_ascend:
+            return None
+        wanted = ByVersions(whole.table, walk.key, past=whole.past, members=whole.members)
+        wanted = replace(wanted, oldest=walk.oldest, newest=walk.newest, descending=walk.descending)
+        return self._documents([wanted])
 
     def within(self, index: str | None, wanted: Sequence[Range], descending: bool) -> Iterator[_Pair]:
         if index is not None:

@@ -21,7 +21,10 @@ OF_A = "SELECT VALUE SUM(amount) FROM postings WHERE account = 'a'"
 @pytest.fixture(scope="module")
 def node(tmp_path_factory):
     directory = tmp_path_factory.mktemp("node")
-    settings = {"read_log_file": directory / "reads.jsonl", "read_log_tables": ("logged/postings",)}
+    settings = {
+        "read_log_file": directory / "reads.jsonl",
+        "read_log_tables": ("logged/postings", "counted/*"),
+    }
     with ServedNode(directory, settings) as served:
         yield served
 
@@ -218,3 +221,22 @@ def test_subtotals_in_a_transaction(node, books, account, status):
     session = books.begin()
     books.put("k", "a", 7, within=session)
     assert books.rows(statement, within=session) == ["8.00" if account == "a" else "7.00"]
+
+
+def test_a_count_of_entries_still_names_documents_for_proofs_and_the_read_log(node, books):
+    count = "SELECT VALUE COUNT(*) FROM postings WHERE account = 'a'"
+    for each in (books, Books(node, node.ledger("counted"))):
+        each.rows("CREATE INDEX ON postings (account)")
+        each.put("k", "a", 5)
+        assert each.rows(count) == [1]
+    assert [*json.loads(node.config.read_log_file.read_text().splitlines()[-1])["keys"]] == ["k"]
+    assert books.documents_read() == 0
+    assert books.ask(count, options="?reads=true").json["reads"]["postings"] == ["k"]
+
+
+def test_a_driver_of_qldb_gets_the_newest_revisions(node, ledger, books):
+    for amount in range(20):
+        books.put("k", "a", amount)
+    newest = "SELECT VALUE metadata.version FROM history(plain) WHERE metadata.id = 'k'"
+    newest += " ORDER BY metadata.version DESC LIMIT 2 OFFSET 15"
+    assert Driver(node.url, ledger).run(newest) == books.rows(newest) == [4, 3]

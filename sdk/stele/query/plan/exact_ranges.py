@@ -1,4 +1,4 @@
-"""Find the ranges of a provable index that hold exactly the documents which meet a condition.
+"""Find the ranges of an index that hold exactly the documents which meet a condition.
 
 Unlike in terms.py, the condition is not rechecked on the documents. So no ranges are returned if comparing
 index keys could give a different result than comparing documents, or could hide a warning or an error.
@@ -40,7 +40,7 @@ _READING_ABSENT = ("IS NULL", "IS NOT NULL", "<>")
 _MIRRORED = MIRRORED | {"<>": "<>"}
 
 
-class _Inexact(Exception):
+class Inexact(Exception):
     """The condition has no exact index ranges, so documents must be read."""
 
 
@@ -53,7 +53,7 @@ class Column(NamedTuple):
 
 
 @dataclass(frozen=True, eq=False)
-class _Predicate:
+class Predicate:
     """The condition `field <operator> operand`. `place` is the field's position in the index."""
 
     place: int
@@ -61,11 +61,11 @@ class _Predicate:
     operand: Evaluate = lambda row: None
 
 
-_Alternatives = list[list[_Predicate]]
+_Alternatives = list[list[Predicate]]
 """A condition in disjunctive normal form."""
 
 
-class _Keys(NamedTuple):
+class Keys(NamedTuple):
     """Encoded values of one field: single ones, or spans of them."""
 
     values: frozenset[bytes] = frozenset()
@@ -74,10 +74,10 @@ class _Keys(NamedTuple):
     def has(self, value: bytes) -> bool:
         return value in self.values or any(low <= value < high for low, high in self.spans)
 
-    def intersection(self, other: _Keys) -> _Keys:
+    def intersection(self, other: Keys) -> Keys:
         spans = [Range(max(a.low, b.low), min(a.high, b.high)) for a in self.spans for b in other.spans]
         values = frozenset([*filter(other.has, self.values), *filter(self.has, other.values)])
-        return _Keys(values, [each for each in spans if each.low < each.high])
+        return Keys(values, [each for each in spans if each.low < each.high])
 
 
 class IndexMatch:
@@ -106,7 +106,7 @@ class IndexMatch:
         """The index positions of the GROUP BY keys; None if the index cannot supply their values."""
         try:
             places = tuple(map(self._place, keys))
-        except _Inexact:
+        except Inexact:
             return None
         dialect, columns = self._compiler.dialect, [self._columns[each] for each in places]
         optional = [each for each in columns if not each.is_required]
@@ -130,7 +130,7 @@ class IndexMatch:
         """
         try:
             alternatives = self._all_of(conditions)
-        except _Inexact:
+        except Inexact:
             return None
         if self._compiler.dialect.refuses_missing and self._reads_absent(alternatives):
             return None
@@ -153,13 +153,13 @@ class IndexMatch:
             raise ValueError(f"field {field} of provable index {self.index.name!r} is not declared")
         return found
 
-    # Planning. These methods raise _Inexact.
+    # Planning. These methods raise Inexact.
 
     def _all_of(self, nodes: Iterable[Node]) -> _Alternatives:
         found: _Alternatives = [[]]
         for sides in map(self._alternatives, nodes):
             if len(found) * len(sides) > ALTERNATIVES_MAX or len(found[0]) > RANGES_MAX:
-                raise _Inexact
+                raise Inexact
             found = [[*tests, *side] for tests in found for side in sides]
         return found
 
@@ -173,40 +173,40 @@ class IndexMatch:
                 return [[self._comparison(">=", value, low), self._comparison("<=", value, high)]]
         return [[self._test(node)]]
 
-    def _test(self, node: Node) -> _Predicate:
+    def _test(self, node: Node) -> Predicate:
         match node:
             case Operation(operator=operator, operands=(left, right)) if operator in _MIRRORED:
                 return self._comparison(operator, left, right)
             case In():
                 candidates = self._operand(node.collection, self._compiler.candidates)
-                return _Predicate(self._place(node.operand), "IN", candidates)
+                return Predicate(self._place(node.operand), "IN", candidates)
             case Like(escape=None):
-                return _Predicate(self._place(node.operand), "LIKE", self._operand(node.pattern))
+                return Predicate(self._place(node.operand), "LIKE", self._operand(node.pattern))
             case IsType(type="NULL"):
-                return _Predicate(self._place(node.operand), "IS NULL")
+                return Predicate(self._place(node.operand), "IS NULL")
             case Operation(operator="NOT", operands=(IsType(type="NULL", operand=operand),)):
-                return _Predicate(self._place(operand), "IS NOT NULL")
+                return Predicate(self._place(operand), "IS NOT NULL")
             case Operation(operator="NOT", operands=(operand,)):
                 return self._comparison("=", operand, Literal_(False))
             case Name() | Path():
                 return self._comparison("=", node, Literal_(True))
-        raise _Inexact
+        raise Inexact
 
-    def _comparison(self, operator: str, left: Node, right: Node) -> _Predicate:
+    def _comparison(self, operator: str, left: Node, right: Node) -> Predicate:
         if self.column(left) is None:
             operator, left, right = _MIRRORED[operator], right, left
-        return _Predicate(self._place(left), operator, self._operand(right))
+        return Predicate(self._place(left), operator, self._operand(right))
 
     def _place(self, node: Node) -> int:
         found = self.column(node)
         if found is None or found not in self._columns:
-            raise _Inexact
+            raise Inexact
         return self._columns.index(found)
 
     def _operand(self, node: Node, compile_: Callable[[Node, Scope], Evaluate] | None = None) -> Evaluate:
         found = self._terms.operand(node, self._scope, compile_ or self._compiler.operand)
         if found is None:
-            raise _Inexact
+            raise Inexact
         return found[0]
 
     # Running.
@@ -214,42 +214,53 @@ class IndexMatch:
     def _ranges(self, alternatives: _Alternatives, row: Row) -> list[Range] | None:
         try:
             tests = dict.fromkeys([test for each in alternatives for test in each])
-            keys = {each: self._keys(each, plain(each.operand(row))) for each in tests}
-            found = in_tree([part for each in alternatives for part in _composite(each, keys)])
-        except (_Inexact, EvaluationFailed, Unbound):
+            keys = {each: self._keys(each, plain(each.operand(row)), row) for each in tests}
+            found = self._merged([part for each in alternatives for part in _composite(each, keys)])
+        except (Inexact, EvaluationFailed, Unbound):
             return None
         return found if len(found) <= RANGES_MAX else None
 
-    def _keys(self, test: _Predicate, value: Value) -> _Keys:
+    def _merged(self, ranges: Sequence[Range]) -> list[Range]:
+        return in_tree(ranges)
+
+    def _keys(self, test: Predicate, value: Value, row: Row) -> Keys:
         field = self._columns[test.place].field
         match test.operator:
             case "IS NULL":
-                return _Keys(frozenset([encode([None])]))
+                return Keys(frozenset([encode([None])]))
             case "IS NOT NULL":
-                return _Keys(spans=[index_keys.present([])])
+                return Keys(spans=[index_keys.present([])])
             case "LIKE":
                 return _matching(field, value)
             case "IN":
                 if not isinstance(value, list):
-                    raise _Inexact
-                found = [self._compared(field, "=", plain(each)).values for each in value]
-                return _Keys(frozenset().union(*found))
-        return self._compared(field, test.operator, value)
+                    raise Inexact
+                found = [self._compared(test.place, "=", plain(each), row).values for each in value]
+                return Keys(frozenset().union(*found))
+        return self._compared(test.place, test.operator, value, row)
 
-    def _compared(self, field: Field, operator: str, value: Value) -> _Keys:
+    def _compared(self, place: int, operator: str, value: Value, row: Row) -> Keys:
+        return self._compared_as(self.field(place), operator, value)
+
+    def _compared_as(self, field: Field, operator: str, value: Value) -> Keys:
         if not is_known(value):
-            return _Keys()
+            return Keys()
         takes_texts = self._compiler.dialect.stores_as_texts
         held, excess = _held(field, value, takes_texts=takes_texts)
-        if operator == "=":
-            return _Keys() if excess else _Keys(frozenset([encode([held])]))
-        orders_texts = type(held) is str and operator != "<>" and takes_texts
+        orders_texts = type(held) is str and operator not in ("=", "<>") and takes_texts
         if orders_texts and ("0" <= held < ":" or is_number_text(held)):
-            raise _Inexact  # Time strings compare by instant, and numeric strings cause a warning.
-        is_included = "=" in operator and not excess
-        below = index_keys.between([], high=held, with_high=is_included or excess < 0)
-        above = index_keys.between([], low=held, with_low=is_included or excess > 0)
-        return _Keys(spans=[span for sign, span in (("<", below), (">", above)) if sign in operator])
+            raise Inexact  # Time strings compare by instant, and numeric strings cause a warning.
+        return keys_for(operator, held, excess)
+
+
+def keys_for(operator: str, held: Value, excess: int = 0) -> Keys:
+    """The keys for `field <operator> value`. `excess` is the sign of `held - value`."""
+    if operator == "=":
+        return Keys() if excess else Keys(frozenset([encode([held])]))
+    is_included = "=" in operator and not excess
+    below = index_keys.between([], high=held, with_high=is_included or excess < 0)
+    above = index_keys.between([], low=held, with_low=is_included or excess > 0)
+    return Keys(spans=[span for sign, span in (("<", below), (">", above)) if sign in operator])
 
 
 def _declared(declaration: Declaration, steps: Steps) -> Column | None:
@@ -263,22 +274,22 @@ def _declared(declaration: Declaration, steps: Steps) -> Column | None:
     return Column(path, found[-1], all(each.not_null for each in found)) if found else None
 
 
-def _is_prefix(tests: Sequence[_Predicate]) -> bool:
+def _is_prefix(tests: Sequence[Predicate]) -> bool:
     """Whether every index field before the last field tested has a condition with `=`, IN or IS NULL."""
     return _equal_places(tests).issuperset(range(max([each.place for each in tests], default=0)))
 
 
-def _equal_places(tests: Sequence[_Predicate]) -> set[int]:
+def _equal_places(tests: Sequence[Predicate]) -> set[int]:
     return {each.place for each in tests if each.operator in _EQUALITIES}
 
 
-def _composite(tests: Sequence[_Predicate], keys: dict[_Predicate, _Keys]) -> list[Range]:
+def _composite(tests: Sequence[Predicate], keys: dict[Predicate, Keys]) -> list[Range]:
     """The ranges of the entries that pass all tests."""
     starts, spans = [b""], list[Range]()
     for place in sorted({each.place for each in tests}):
-        found = reduce(_Keys.intersection, [keys[each] for each in tests if each.place == place])
+        found = reduce(Keys.intersection, [keys[each] for each in tests if each.place == place])
         if len(starts) * (len(found.values) + len(found.spans)) > RANGES_MAX:
-            raise _Inexact
+            raise Inexact
         spans = [Range(start + low, start + high) for start in starts for low, high in found.spans]
         starts = [start + value for start in starts for value in found.values]
     return [*spans, *[Range(start, end_of(start)) for start in starts]]
@@ -287,7 +298,7 @@ def _composite(tests: Sequence[_Predicate], keys: dict[_Predicate, _Keys]) -> li
 def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]:
     """Convert `value` to the nearest index key value. Also return the sign of `nearest - value`.
 
-    Raises _Inexact if the value does not fit the field's type.
+    Raises Inexact if the value does not fit the field's type.
     """
     match field.type:
         case "DECIMAL" if is_number(number := as_number(value) if takes_texts else value):
@@ -302,18 +313,18 @@ def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]
             return value, 0
         case "BOOL" if type(value) is bool:
             return value, 0
-    raise _Inexact
+    raise Inexact
 
 
-def _matching(field: Field, pattern: Value) -> _Keys:
-    """The index key range for `LIKE 'prefix%'`. Raises _Inexact for other patterns.
+def _matching(field: Field, pattern: Value) -> Keys:
+    """The index key range for `LIKE 'prefix%'`. Raises Inexact for other patterns.
 
-    A backslash also raises _Inexact, because a write must still fail if a backslash precedes `_` or `%`.
+    A backslash also raises Inexact, because a write must still fail if a backslash precedes `_` or `%`.
     """
     if field.type != "STRING" or type(pattern) is not str or "\\" in pattern:
-        raise _Inexact
+        raise Inexact
     prefix, _ = like.prefix(pattern)
     if pattern != f"{prefix}%":
-        raise _Inexact
+        raise Inexact
     start = encode([prefix])[:-1]  # Without the byte that ends a text.
-    return _Keys(spans=[Range(start, end_of(start))])
+    return Keys(spans=[Range(start, end_of(start))])

@@ -28,7 +28,7 @@ def entries_in(
     wanted: Sequence[Range], declared: Sequence[Declared], size_bytes_max: int
 ) -> list[encoding.Range]:
     """Encode value ranges as sorted, disjoint key ranges. `size_bytes_max` bounds an entry's values."""
-    return _disjoint([_entries(each, declared, size_bytes_max) for each in wanted])
+    return disjoint([_entries(each, declared, size_bytes_max) for each in wanted])
 
 
 def in_tree(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
@@ -38,10 +38,11 @@ def in_tree(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
         return key if len(key) <= TREE_KEY_SIZE_BYTES_MAX else encoding.end_of(key[:TREE_KEY_SIZE_BYTES_MAX])
 
     found = [encoding.Range(bound(low), bound(high)) for low, high in wanted]
-    return _disjoint([each for each in found if not each.high or each.low < each.high])
+    return disjoint([each for each in found if not each.high or each.low < each.high])
 
 
-def _disjoint(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
+def disjoint(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
+    """Sort ranges, and merge those that overlap."""
     found: list[encoding.Range] = []
     for each in sorted(wanted):
         last = found[-1] if found else None

@@ -6,10 +6,11 @@ from collections.abc import Callable, Container, Iterator, Sequence
 from functools import partial
 from heapq import heappop, heappush, merge
 from itertools import chain, groupby, islice
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from msgspec import structs
 
+from stele.format import index_keys
 from stele.query.execute.run import Documents, Row, Run, Table
 from stele.query.plan.access_path import Access, Ordered
 from stele.query.plan.terms import KEY, Steps, is_quoted
@@ -49,12 +50,26 @@ class Indexes(Protocol):
         ...
 
 
+class RevisionWalk(NamedTuple):
+    """The versions of one document from `oldest` to `newest`. `by_time`: their times must be in order."""
+
+    key: Value
+    oldest: int
+    newest: int
+    descending: bool
+    by_time: bool
+
+
 class IndexedTable(Table):
     """A table whose indexes a node can read."""
 
     indexes: Indexes
     in_any_order: Callable[[str, Sequence[Range]], Documents] | None = None
     """Reads the documents in ranges of an index, unordered, using a table scan if that is cheaper."""
+    count_entries: Callable[[str, Sequence[index_keys.Range]], int | None] | None = None
+    """Counts the entries in sorted, disjoint ranges of an index. Returns None if documents must be read."""
+    revisions: Callable[[RevisionWalk], Documents | None] | None = None
+    """Reads a part of a history. Returns None if the whole history must be read."""
 
 
 def documents_of(
@@ -67,7 +82,7 @@ def documents_of(
     if access.arms:
         return distinct(chain.from_iterable(documents_of(table, arm, row, watched) for arm in access.arms))
     if access.index is None:
-        return table.within(None, ranges_of(access, row, [IndexField("", lambda _: _KEYS)]), descending=False)
+        return table.within(None, key_ranges(access, row), descending=False)
     if not isinstance(table, IndexedTable):
         raise TypeError(f"the plan reads index {access.index.name!r}, and the table has none")
     name = access.index.name
@@ -89,6 +104,19 @@ def documents_of(
 
 def ranges_of(access: Access, row: Row, fields: Sequence[IndexField]) -> list[Range]:
     return [Range()] if access.ranges is None else access.ranges(row, fields)
+
+
+def key_ranges(access: Access, row: Row) -> list[Range]:
+    """The ranges of document keys that an access without an index reads."""
+    return ranges_of(access, row, [IndexField("", lambda _: _KEYS)])
+
+
+def watch_all(table: IndexedTable, index: str, access: Access, row: Row) -> None:
+    """Give a transaction the read set that it would get by reading all documents of `access`."""
+    if table.indexes.is_watched(index):
+        fields = table.indexes.fields(index)
+        wanted = ranges_of(access, row, fields)
+        table.indexes.watch(index, [*wanted, *_unread(access, row, fields, wanted)])
 
 
 def distinct(documents: Documents) -> Documents:

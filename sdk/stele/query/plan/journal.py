@@ -17,7 +17,7 @@ from stele.query.plan.terms import Term, spans_of
 from stele.query.values import ranges
 from stele.query.values.indexed import ANYTHING, Contents, Declared, IndexField
 from stele.query.values.names import fold
-from stele.query.values.order import ABSENT, TEXT, order_key
+from stele.query.values.order import ABSENT, NUMBER, TEXT, order_key
 from stele.query.values.projection import Paths
 from stele.query.values.ranges import Span
 
@@ -73,34 +73,41 @@ def walk_of(
 
 
 def _places(terms: Sequence[Term], row: Row) -> tuple[Place, Place]:
-    first, last = zip(_integers(terms, "block", row), _integers(terms, "ordinal", row), strict=True)
+    first, last = zip(*[integer_bounds(terms, path, row) for path in _ORDER], strict=True)
     return first, last
 
 
-def _integers(terms: Sequence[Term], column: str, row: Row) -> tuple[int, int]:
-    """The inclusive (minimum, maximum) that the conditions `terms` allow for the integer `column`."""
-    spans = ranges.intersection(_spans(terms, column, "number", row), [ranges.like_type(0)])
+def integer_bounds(
+    terms: Sequence[Term], path: tuple[str, ...], row: Row, declared: Declared = "number"
+) -> tuple[int, int]:
+    """The inclusive (minimum, maximum) that the conditions `terms` allow for the integer at `path`.
+
+    Unless `declared` is "number", a comparison with a numeric string sets no bound.
+    """
+    field = IndexField(declared, lambda is_needed: Contents())
+    spans = ranges.intersection(_spans(terms, path, field, NUMBER, row), [ranges.like_type(0)])
     low, high = (bisect_left(range(INTEGER_MAX), each, key=order_key) for each in ranges.hull(spans))
     return low, high - 1
 
 
 def _texts(terms: Sequence[Term], column: str, row: Row) -> frozenset[str] | None:
     """The values that a column may have, if the conditions list them."""
-    spans = _spans(terms, column, "", row)
+    spans = _spans(terms, (column,), IndexField("", lambda is_needed: ANYTHING), TEXT, row)
     are_listed = all(len(low) == 2 and low[0] == TEXT and high == (*low, True) for low, high in spans)
     return frozenset([low[1] for low, _ in spans]) if are_listed else None
 
 
-def _spans(terms: Sequence[Term], column: str, declared: Declared, row: Row) -> list[Span]:
-    found, field = [ranges.ANY], IndexField(declared, lambda is_needed: Contents() if declared else ANYTHING)
+def _spans(
+    terms: Sequence[Term], path: tuple[str, ...], field: IndexField, kind: int, row: Row
+) -> list[Span]:
+    found = [ranges.ANY]
     for term in terms:
-        if term.slots or tuple(map(fold, term.path)) != (column,):
+        if term.slots or tuple(map(fold, term.path)) != path:
             continue
         # The condition is evaluated again with each change, which reports its errors.
         with suppress(EvaluationFailed, Unbound):
             spans = spans_of(term, row, field)
             # A term that admits null may mean another field, and a value of another type may convert.
-            kind = order_key(0 if declared else "")[0]
             if all(low[:1] == (kind,) and high <= (ABSENT,) for low, high in spans):
                 found = ranges.intersection(found, spans)
     return found

@@ -198,7 +198,7 @@ class QueryPlanner:
         rows: Rows = lambda row: [row]  # noqa: E731
         is_ordered = False
         extreme: tuple[Sort, ...] = ()
-        totals = place = None
+        totals = entry_count = first_revisions = place = None
         is_single = isinstance(node.source, Source) and bool(self.sources.used_fields)
         sorts_first = is_single and not (is_grouped or windows) and self._sorts_first(node, order)
         filters_first = is_single and not sorts_first and node.where is not None
@@ -222,14 +222,18 @@ class QueryPlanner:
                 first=(node.let, node.where, order * sorts_first) if sorts_first or filters_first else None,
             )
             rows, is_ordered, totals = ranged.rows, ranged.is_ordered, ranged.totals
+            entry_count, first_revisions = ranged.entry_count, ranged.first_revisions
             place = self._place(node.source, inner) if self.compiler.feeds_order else None
             self.compiler.feeds_order = feeds_order
         if node.let:
             rows, inner = self._with_bindings(node.let, rows, inner)
         if node.where is not None:
-            rows = _filtered(rows, self.compiler.condition(node.where, inner))
+            where = self.compiler.condition(node.where, inner)
+            rows = _filtered(rows, where)
+            rows = rows if first_revisions is None else first_revisions.instead_of(rows, where)
         if filters_first:
             rows = _completed(rows, scope.width)
+        unchecked = rows
         rows = clearing_suspects(self.binder, rows, inner)
         if place is not None and (self.compiler.feeds_order or depends_on_order(windows)):
             rows, is_ordered, place = in_key_order(rows, place), False, None
@@ -247,6 +251,8 @@ class QueryPlanner:
                 rows, inner = self._grouped(replace(node, group=group), *before, found, place)
             elif totals is not None:
                 rows = totals.instead_of(rows, _once_each(found, before[1]).values(), self.dialect)
+            elif entry_count is not None and before[0] is unchecked:  # Checks of names need the documents.
+                rows = entry_count.instead_of(rows, inner.width)
             counted = self._counted_table(node, scope, found)
             rows = rows if counted is None else _counted(rows, counted, inner.width)
         if node.having is not None:

@@ -21,6 +21,7 @@ from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table, Value
 from stele.query.plan.access_path import Access, Order, choose, order_of, wanted_index
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
+from stele.query.plan.index_counts import EntryCount, EntryMatch
 from stele.query.plan.index_reading import documents_of
 from stele.query.plan.join_order import (
     Chain,
@@ -35,6 +36,7 @@ from stele.query.plan.journal import JournalTable, is_descending, walk_of
 from stele.query.plan.journal_authors import authors_of
 from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
+from stele.query.plan.revision_order import FirstRevisions, leading_sort
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
 from stele.query.plan.used_fields import used_by
@@ -67,7 +69,7 @@ UNNAMED = Name("", is_quoted=True)
 
 
 class Needs(NamedTuple):
-    """The parts of a single-table query that can be pushed down to a provable index.
+    """The parts of a single-table query that can be pushed down to an index or a history.
 
     These are `aggregates` over all rows or each `group`, or the first rows up to a `limit`.
     """
@@ -107,6 +109,8 @@ class Found(NamedTuple):
     is_ordered: bool = False
     is_all: bool = False
     totals: Totals | None = None
+    entry_count: EntryCount | None = None
+    first_revisions: FirstRevisions | None = None
 
 
 class SourcePlanner:
@@ -354,7 +358,52 @@ class SourcePlanner:
             projection,
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
-        return Found(rows, access.slots, access.is_ordered, not found, totals)
+        planned = Found(rows, access.slots, access.is_ordered, not found, totals)
+        if past is None and totals is None:
+            return planned._replace(entry_count=self._entry_count(table, access, terms, inner, wishes))
+        if past is not None and past.is_history and access.fields:
+            first = self._first_revisions(node, table, own, access, projection, inner, wishes)
+            return planned._replace(first_revisions=first)
+        return planned
+
+    def _entry_count(
+        self, table: str, access: Access, terms: Terms, scope: Scope, wishes: Wishes
+    ) -> EntryCount | None:
+        """Plan a count of the entries of the index that `access` reads, if that answers the query."""
+        needs = wishes.needs
+        if access.index is None or not needs.aggregates or needs.group or self.dialect.counts_reads:
+            return None
+        declaration = self.binder.declarations.get(table, Declaration())
+        match = EntryMatch(access.index, declaration, self.compiler, terms, scope)
+        return match.count(table, access, needs.aggregates, [each.node for each in wishes.where])
+
+    def _first_revisions(
+        self,
+        node: Source,
+        table: str,
+        own: Sequence[Variable],
+        access: Access,
+        projection: Projection | None,
+        scope: Scope,
+        wishes: Wishes,
+    ) -> FirstRevisions | None:
+        """Plan a read of a history that ends at LIMIT, if the query's order allows it."""
+        limit = wishes.needs.limit
+        # Any revision may have a wrong type, or show that a field is not misspelt.
+        if limit is None or self.dialect.refuses_wrong_types or self.binder.mistakes.suspects:
+            return None
+        terms = Terms(self.compiler, own[0].slot, None if node.key is None else own[-1])
+        leading = leading_sort(terms, wishes.order, scope, is_qldb=self.dialect.has_exact_values)
+        if leading is None:
+            return None
+        sort, path = leading
+
+        def bind(row: Row, revisions: Documents) -> Iterable[Row]:
+            rows = partial(_with_documents, node, pairs=revisions)
+            return _counting(rows)(row) if self.dialect.counts_reads else rows(row)
+
+        found, value = terms.of(wishes.where), self.compiler.compile(sort.expression, scope)
+        return FirstRevisions(table, access, projection, found, path, value, sort.descending, limit, bind)
 
     def _journal(self, node: Source, table: str, terms: Terms, inner: Scope, wishes: Wishes) -> Found:
         """Plan `FROM changes()` as a journal scan whose range and direction follow WHERE and ORDER BY."""

@@ -107,7 +107,7 @@ def totals_of(
     """Find the first provable index that can answer the aggregates, if any."""
     for match in matches if aggregates or group else ():
         places = match.group_places(group)
-        if places is None or not all(_is_summarized(each, match) for each in aggregates):
+        if places is None or not all(is_summarized(each, match) for each in aggregates):
             continue
         if ranges := match.ranges(where, places):
             return Totals(table, match, ranges, places)
@@ -122,7 +122,8 @@ def summed_field(aggregates: Sequence[Aggregate], terms: Terms, scope: Scope) ->
     return paths.pop() if len(paths) == 1 else None
 
 
-def _is_summarized(node: Aggregate, match: IndexMatch) -> bool:
+def is_summarized(node: Aggregate, match: IndexMatch) -> bool:
+    """Whether an aggregate follows from the count and the sum of the index's entries."""
     if node.distinct or node.function not in ("COUNT", *_SUMMING):
         return False
     if node.argument is None:

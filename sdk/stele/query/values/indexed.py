@@ -72,10 +72,31 @@ class TimeTexts(msgspec.Struct, frozen=True, array_like=True):
         day, of_day_ns = divmod(value.instant_ns + offset_min * _MINUTE_NS, DAY_NS)
         if self.length == YEAR or not 1 <= day <= date.max.toordinal():
             return ranges.times(value, later=later)
+        same = ranges.beginning_with(self._prefix(day, of_day_ns))
+        return [Span(same.low, _DIGIT_TEXTS.high) if later else Span(_DIGIT_TEXTS.low, same.high)]
+
+    def exact_bound(self, operator: str, text: str) -> str | None:
+        """A string that divides these strings by characters as `<operator> text` does by instant, if any."""
+        time = as_time(text)
+        if type(time) is not Timestamp:
+            return None
+        if self.shape == shape_of(text):
+            return text
+        if (
+            operator not in (">=", "<")
+            or self.length == YEAR
+            or self.least_offset_min != self.most_offset_min
+        ):
+            return None
+        day, of_day_ns = divmod(time.instant_ns + self.least_offset_min * _MINUTE_NS, DAY_NS)
+        is_whole = 1 <= day <= date.max.toordinal() and not of_day_ns % _UNITS_NS[self.length]
+        return self._prefix(day, of_day_ns) if is_whole else None
+
+    def _prefix(self, day: int, of_day_ns: int) -> str:
+        """The first `length` characters of the strings with this local time."""
         minutes, second = divmod(of_day_ns // _UNITS_NS[SECOND], 60)
         local = f"{date.fromordinal(day)}{self.separator}{minutes // 60:02}:{minutes % 60:02}:{second:02}"
-        same = ranges.beginning_with(local[: self.length])
-        return [Span(same.low, _DIGIT_TEXTS.high) if later else Span(_DIGIT_TEXTS.low, same.high)]
+        return local[: self.length]
 
 
 class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
