@@ -6,7 +6,7 @@ first row of a document at or below the view's seq is the revision that the view
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Literal, NamedTuple, TypeVar
 
@@ -20,6 +20,7 @@ from storage.declarations import Declarations
 from storage.disk import Cursor, Disk, FrozenRows
 from storage.erased_counts import erased_count
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
+from storage.index.counting import entry_counts
 from storage.index.definition import surveyed
 from storage.index.reading import (
     WHOLE_INDEX,
@@ -452,6 +453,16 @@ class View:
     def index_entries(self, table: str, index: str, wanted: IndexRange) -> list[Place]:
         """The first `limits.SCAN_LIMIT_MAX` entries in a range. Raises as `index_range`."""
         return [*islice(self._index(table, index).places(wanted), limits.SCAN_LIMIT_MAX)]
+
+    def index_counts(self, table: str, index: str, ranges: Sequence[Range]) -> Iterator[int | None]:
+        """Count the entries in ranges of a held index, in the steps of `entry_counts`."""
+        self._state.check_not_deleted()
+        kept = self.held_indexes.get((table, index))
+        if kept is None or self._frozen is None:
+            raise IndexUnknown(table, index)
+        for count in entry_counts(self._frozen, kept.source, ranges, self.seq):
+            yield count
+            self._state.check_not_deleted()
 
     def index_total(self, table: str, index: str, low: bytes, high: bytes) -> tuple[int, int] | None:
         """The (count, sum) of a provable index's range. The sum is in the field's smallest unit, e.g. cents.

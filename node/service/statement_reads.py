@@ -20,6 +20,8 @@ from node.query.messages import StatementRequest
 from node.query.pages import (
     ByIndex,
     ByKey,
+    ByVersions,
+    CountEntries,
     CoverageWarnings,
     DocumentRead,
     GroupTotals,
@@ -31,6 +33,7 @@ from node.query.pages import (
     Scan,
     SurveyIndex,
     TakeNumbers,
+    TimesAscend,
     Total,
     WalkChanges,
     Wanted,
@@ -40,6 +43,7 @@ from node.query.pages import (
 )
 from node.query.revisions import MEMBERS
 from node.service.counters import Counters
+from node.service.document_history import page_of_versions
 from node.service.journal_changes import Extent, JournalChanges
 from node.service.mirror_reads import MirrorReads
 from node.service.query_workers import ReadPage
@@ -70,7 +74,7 @@ from storage.errors import BlockUnknown, TableUnknown
 from storage.index.reading import IndexInfo, IndexRange
 from storage.index.subtotals import Addend, Subtotals
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry
-from storage.view import Content, Revision, RevisionPage, RevisionPlace, TableInfo, View
+from storage.view import Content, Revision, RevisionPlace, TableInfo, View
 
 FORMER_INDEX_COST_AT_ONCE = 1_000
 """Work per event-loop step to prepare an index for a read of the past.
@@ -90,7 +94,7 @@ COMMIT_DISORDER_US = 2_000_000
 PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly.
 """
 
-_Unnamed = TakeNumbers | PastDeclaration | WalkChanges | CoverageWarnings | LagWarnings
+_Unnamed = TakeNumbers | PastDeclaration | WalkChanges | CoverageWarnings | LagWarnings | TimesAscend
 """Requests that do not add their table to the set of tables that the statement has read."""
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
@@ -156,6 +160,8 @@ class StatementReads:
         notes.is_postgres = ask.postgres is not None
 
         async def noted(wanted: Wanted) -> Page:
+            if isinstance(wanted, CountEntries) and notes.log.covers(self.view.ledger, wanted.table):
+                return Page([])  # The log names the documents that are counted.
             page = await self.page(wanted)
             if isinstance(wanted, WalkChanges):
                 keys = None if wanted.walk.keys is None else sorted(wanted.walk.keys)
@@ -202,6 +208,11 @@ class StatementReads:
                 return Page([], prefers_scan=await prefers_scan(self.views.reads, view, wanted, cache_sizes))
             case Total(table, index, ranges):
                 return await self._total(table, index, ranges)
+            case CountEntries():
+                return await self._count_entries(wanted)
+            case TimesAscend():
+                ledger = self.views.store.ledger(self.view.ledger)
+                return Page([], times_ascend=ledger is not None and not ledger.corrections)
             case GroupTotals():
                 return await self._next_subtotals(wanted)
             case PastDeclaration():
@@ -339,6 +350,15 @@ class StatementReads:
             )
         else:
             parts = self.transaction.index_totals(table, index, ranges)
+        return await self._added(parts)
+
+    async def _count_entries(self, wanted: CountEntries) -> Page:
+        if self.transaction is not None and self.transaction.writes_to(wanted.table):
+            return Page([])
+        counts = self.view.index_counts(wanted.table, wanted.index, [Range(*each) for each in wanted.ranges])
+        return await self._added(None if each is None else (each, 0) for each in counts)
+
+    async def _added(self, parts: Iterator[tuple[int, int] | None]) -> Page:
         count = units = 0
         while True:
             async with self.views.reads.turn():
@@ -562,10 +582,12 @@ class StatementReads:
             return Page([], None)  # It was created after `end`.
         since = await self._since(past)
         async with self.views.reads.turn():
-            if isinstance(wanted, ByKey) and wanted.version is not None:
-                page = RevisionPage(view.history(table, wanted.key, wanted.version + 1, 1), None)
+            if isinstance(wanted, ByVersions):
+                revisions, behind = page_of_versions(view, table, wanted, since, _revisions_at_once(wanted))
+            elif isinstance(wanted, ByKey) and wanted.version is not None:
+                revisions, behind = view.history(table, wanted.key, wanted.version + 1, 1), None
             else:
-                page = view.revisions(
+                revisions, after = view.revisions(
                     table,
                     since,
                     _place(wanted.after),
@@ -573,10 +595,10 @@ class StatementReads:
                     limits.QUERY_PAGE_SIZE_BYTES,
                     key=wanted.key if isinstance(wanted, ByKey) else None,
                 )
-            documents, after = self._committed(view, table, page.revisions, wanted), page.after
-        seqs = [each.seq for each in page.revisions]
+                behind = None if after is None else history_after(*after)
+            documents = self._committed(view, table, revisions, wanted)
+        seqs = [each.seq for each in revisions]
         declarations, places = view.declarations(table).of_revisions(seqs, self.view.seq)
-        behind = None if after is None else history_after(*after)
         return Page(documents, behind, declarations=declarations, declared_by=places)
 
     def _history_table(self, name: str) -> str:
@@ -633,6 +655,8 @@ class NamedReads:
 
     async def page(self, wanted: Wanted) -> Page:
         """Read a page, and collect its keys. Raises Problem (query-too-large) beyond QUERY_READS_MAX keys."""
+        if isinstance(wanted, CountEntries):
+            return Page([])  # The client counts the documents itself.
         page = await self._read_page(wanted)
         found = self.keys.setdefault(wanted.table, {})
         if isinstance(wanted, ByKey | HasTarget):
