@@ -37,6 +37,14 @@ def downgrade(data_dir: Path, progress: Progress) -> bool:
     return is_newer
 
 
+def _drop_learned(engine: Engine) -> None:
+    batch = engine.batch()
+    batch.delete_range(*under(keys.LEARNED))
+    engine.write(batch)
+    # A row may name a document, and release 0.6.0 would not purge it with its ledger.
+    engine.compact(under(keys.LEARNED))
+
+
 def _write_format_15(engine: Engine, progress: Progress) -> None:
     if (reason := why_unreadable(engine)) is not None:
         raise FormatUnknown(f"{engine.path} was written by another version: {reason}")
@@ -44,6 +52,7 @@ def _write_format_15(engine: Engine, progress: Progress) -> None:
     engine.flush()
     size_bytes = engine.map_size_bytes
     check_room(engine, size_bytes)
+    _drop_learned(engine)
     with reading_rows():
         written = write_old_maps(engine, Tally(progress, size_bytes * 5 // 4 // DOCUMENT_SIZE_BYTES).add)
     batch = engine.batch()

@@ -28,6 +28,7 @@
     H ledger | table | seq                   recent changes of a table's indexes, by block
     O ledger | table | index                 build progress of indexes, and dropped ones to be cleared
     A ledger | transaction id                requests that wait for approvals
+    l ledger                                 this node's results of long scans; optional (storage/learned.py)
     Y ledger                                 deleted ledgers that this node has not cleared from its files
 
 Numbers are big-endian so that byte order is number order, `~` is the complement so that newer comes
@@ -58,7 +59,8 @@ INDEX_PROGRESS = b"O"
 STATE_NODES = b"s"
 OLD_BUCKETS = b"S"
 SAVED_TREES = b"W"
-PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOApes"
+LEARNED = b"l"
+PER_LEDGER_KINDS = b"JBTUCDXINRFKEQVSWZPHOApesl"
 BEHIND_ALL = b"\xff"
 EVERYTHING = (b"", BEHIND_ALL)
 
@@ -219,6 +221,10 @@ def dropped_ledger(name: str) -> bytes:
 
 def deletion(number: int) -> bytes:
     return _ledger(DELETIONS, number)
+
+
+def learned(number: int) -> bytes:
+    return _ledger(LEARNED, number)
 
 
 def erasure(number: int, seq: int) -> bytes:

@@ -183,6 +183,14 @@ class LedgerState:
     """Erasures that this node has not completed."""
     erased_seq: int = -1
     """The newest erasure's block since startup, or -1. Data read before it may since have been erased."""
+    loaded_erasures_size: int = field(default=0, compare=False)
+    """All erasures from before startup are in this many leading blocks."""
+    examined_size: int = field(default=0, compare=False)
+    """How many leading blocks this node has found to have no idempotency key to delete."""
+    swept_size: int = field(default=0, compare=False)
+    """How many leading blocks this node has found to have no erasure whose attachments remain."""
+    learned_checksum: bytes = field(default=b"", compare=False)
+    """The checksum of the row that `save_learned` wrote last."""
     approval_requests: dict[bytes, Pending] = field(default_factory=dict)
     """Requests that wait for approvals, by transaction id."""
     indexed: dict[str, TableState] = field(default_factory=dict)

@@ -42,6 +42,7 @@ from storage.holds import opened_holds
 from storage.index.sealed import SealedIndex, sealed_index
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
+from storage.learned import restore_surveys
 from storage.ledger_state import CATALOGUE_NUMBER, CATALOGUE_TABLE, LedgerState, decode_entry, first_outcome
 from storage.legacy import Legacy, legacy_at
 from storage.outcomes import Committed, Refused
@@ -120,6 +121,8 @@ class Store:
         self._lock = lock
         self.engine = engine
         self.machine = LedgerMachine(engine)
+        for state in self.machine.ledgers.values():
+            restore_surveys(engine, state)
         self.raft_rows: RaftRows = engine.raft_rows
         self.checkpoints = CheckpointRows(engine)
         self.clearing = Clearing(engine, self.machine, lock)

@@ -21,7 +21,7 @@ from storage.disk import Cursor, Disk, FrozenRows
 from storage.erased_counts import erased_count
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
 from storage.index.counting import entry_counts
-from storage.index.definition import surveyed
+from storage.index.definition import Index, surveyed
 from storage.index.reading import (
     WHOLE_INDEX,
     HeldIndex,
@@ -421,13 +421,20 @@ class View:
         survey = as_of.survey
         if self.seq < survey.since_seq:
             return None
-        if documents and survey.after is not None:
-            found, survey.after = self.contents(
-                table, "", survey.after, documents, limits.SCAN_SIZE_BYTES_MAX
-            )
-            for _, payload in found:
-                surveyed(survey, as_of.layout, Document(payload))
+        if documents:
+            self.continue_survey(table, as_of, documents, limits.SCAN_SIZE_BYTES_MAX)
         return survey
+
+    def continue_survey(
+        self, table: str, index: Index | IndexAsOf, documents: int, size_bytes_max: int
+    ) -> None:
+        """Add the next page of documents to a survey. The view must not precede its `since_seq`."""
+        survey = index.survey
+        if survey.after is not None:
+            found, after = self.contents(table, "", survey.after, documents, size_bytes_max)
+            for _, payload in found:
+                surveyed(survey, index.layout, Document(payload))
+            survey.after = after
 
     def index_range(
         self,

@@ -17,6 +17,7 @@ from storage.index import change_log
 from storage.index.definition import decode_progress
 from storage.index.provable import StoredTree
 from storage.journal.tree import JournalTree
+from storage.learned import load_learned
 from storage.ledger_state import (
     CATALOGUE_TABLE,
     LedgerState,
@@ -106,7 +107,9 @@ def _load(disk: Disk, name: str, row: rows.LedgerRow, cache: NodeCache | None) -
     _load_tables(disk, state)
     state.written_at = find_written_at_us(disk, state) if end.written_at is None else end.written_at
     _load_dropped_indexes(disk, state)
-    _load_erasures(disk, state)
+    learned = load_learned(disk, state)
+    state.examined_size, state.swept_size = learned.examined_size, learned.swept_size
+    _load_erasures(disk, state, learned.cleared_size)
     _load_approval_requests(disk, state)
     return state
 
@@ -124,12 +127,14 @@ def _check_sealed_root(name: str, tree: JournalTree, sealed: rows.Sealed | None)
         )
 
 
-def _load_erasures(disk: Disk, state: LedgerState) -> None:
+def _load_erasures(disk: Disk, state: LedgerState, cleared_size: int) -> None:
     prefix = keys.of_ledger(b"E", state.number)
-    for key, value in disk.scan(prefix, keys.end_of(prefix)):
-        row = rows.decode_erasure(value)
+    state.loaded_erasures_size = cleared_size
+    for key, value in disk.scan(keys.erasure(state.number, cleared_size), keys.end_of(prefix)):
+        seq, row = rows.U64.unpack(key[len(prefix) :])[0], rows.decode_erasure(value)
+        state.loaded_erasures_size = seq + 1
         if not row.completed_at:
-            state.erasures.add(rows.U64.unpack(key[len(prefix) :])[0], row)
+            state.erasures.add(seq, row)
 
 
 def _load_approval_requests(disk: Disk, state: LedgerState) -> None:

@@ -1,8 +1,8 @@
 """Tracks indexed values whose key order differs from their order in queries, such as times in strings.
 
-These statistics (a `Survey`) are only in this node's memory, and do not affect the replicated state. Writes
-record every document that they add or replace. After a restart, queries scan the stored documents to refill
-the statistics. Only the kinds of values are recorded, never the values, and no kind is ever removed.
+These statistics (a `Survey`) belong to one node, and do not affect the replicated state. Writes record every
+document that they add or replace. The node saves the statistics (storage/learned.py), or else scans the table
+after a restart. Only the kinds of values are recorded, never the values, and no kind is ever removed.
 """
 
 from __future__ import annotations
