@@ -43,6 +43,7 @@ from node.telemetry import (
 from node.tracing import Tracing, tracing_is_wanted
 from node.trust.keys.hardware_key_files import take_up_named_keys
 from node.trust.keys.key_journal import RecordedKeys
+from node.upkeep.learning import finish_surveys, keep_learned
 from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
 from node.upkeep.recovery import open_store
@@ -183,6 +184,8 @@ class Node:
             "sweeping files": partial(services.sweeping.run, new_idle()),
             "sweeping uploads": services.sweeping.run_abandoned,
             "forgetting": services.forgetting.run,
+            "surveying": partial(finish_surveys, services.store),
+            "saving scans": partial(keep_learned, services.store, new_idle()),
             "upgrading": services.upgrading.run,
             "indexing": partial(services.indexing.run, new_idle()),
             "scrubbing": services.scrubbing.run,

@@ -14,15 +14,16 @@ from node.upkeep.expiry_pause import ExpiryPause
 from stele.rules.erasure import DAY_US
 from storage.commands import ForgetRequests
 from storage.errors import LedgerUnknown
+from storage.ledger_state import LedgerState
 from storage.limits import FORGET_BLOCKS_MAX
 from storage.outcomes import Refused
-from storage.store import LedgerInfo, Store
+from storage.store import Store
 
 REQUESTS_KEPT_DAYS = 32
 """Minimum age of a block before its expired idempotency keys are deleted. The SDK's keys last 30 days."""
 
 FORGET_INTERVAL_S = 600.0
-"""How often the leader looks for request records with expired idempotency keys, to delete them."""
+"""How often a node looks for request records with expired idempotency keys, to delete them."""
 
 FORGET_PAUSE_S = 0.05
 """The pause between batches that delete old idempotency records, to use at most a tenth of a node's time."""
@@ -31,7 +32,10 @@ _log = structlog.get_logger("node.forgetting")
 
 
 class RequestExpiry:
-    """The leader's background task that deletes expired idempotency records after `REQUESTS_KEPT_DAYS`."""
+    """A background task that deletes expired idempotency records after `REQUESTS_KEPT_DAYS`.
+
+    Only the leader deletes. All nodes search, so that a new leader continues at the same place.
+    """
 
     def __init__(
         self, store: Store, replica: Replica, committer: Committer, stamps: Stamps, pause: ExpiryPause
@@ -41,36 +45,36 @@ class RequestExpiry:
         self._committer = committer
         self._stamps = stamps
         self._pause = pause
-        # By ledger id, how many blocks have nothing to forget.
-        self._examined: dict[bytes, int] = {}
 
     async def run(self) -> None:
+        if not self._replica.is_leader:
+            await asyncio.sleep(FORGET_INTERVAL_S)  # Catching up comes first.
         while True:
-            if self._replica.is_leader:
-                ledgers = self._store.ledgers()
-                self._examined = {each.id: self._examined.get(each.id, 0) for each in ledgers}
-                for ledger in ledgers:
-                    try:
-                        await self._forget(ledger)
-                    except (NotLeader, CommitError, LedgerUnknown) as error:
-                        _log.info(
-                            "old requests not forgotten yet; retrying later",
-                            ledger=ledger.name,
-                            reason=str(error),
-                        )
+            for ledger in [*self._store.machine.ledgers.values()]:
+                try:
+                    await self._forget(ledger)
+                except (NotLeader, CommitError, LedgerUnknown) as error:
+                    _log.info(
+                        "old requests not forgotten yet; retrying later",
+                        ledger=ledger.name,
+                        reason=str(error),
+                    )
             await asyncio.sleep(FORGET_INTERVAL_S)
 
-    async def _forget(self, ledger: LedgerInfo) -> None:
+    async def _forget(self, ledger: LedgerState) -> None:
         """Scan a ledger's old blocks, and delete the request records whose idempotency keys have expired."""
+        ledger.check_not_deleted()
         now_us = self._stamps.now_us()
         newest = self._store.seq_at(ledger.name, now_us - REQUESTS_KEPT_DAYS * DAY_US)
         end = 0 if newest is None else newest + 1
-        start = max(self._examined[ledger.id], self._store.forgotten_size(ledger.name))
-        while start < end and not self._pause.doubts_clock():
+        start = max(ledger.examined_size, self._store.forgotten_size(ledger.name))
+        while start < end and not ledger.deleted and not self._pause.doubts_clock():
             some = range(start, min(start + FORGET_BLOCKS_MAX, end))
             if self._store.has_expired_key(ledger.name, some, now_us):
-                command = ForgetRequests(ledger.name, some.start, some.stop - 1, ledger.id)
+                if not self._replica.is_leader:
+                    return
+                command = ForgetRequests(ledger.name, some.start, some.stop - 1, ledger.row.id)
                 if isinstance(await self._committer.submit(command), Refused):
                     return  # The ledger was deleted, or is being imported.
-            self._examined[ledger.id] = start = some.stop
+            ledger.examined_size = start = some.stop
             await asyncio.sleep(FORGET_PAUSE_S)
