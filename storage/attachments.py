@@ -57,6 +57,15 @@ class StoredFiles:
         """The ledger's newest erasure since the node has started; -1 without one."""
         return self._state.erased_seq
 
+    @property
+    def swept_size(self) -> int:
+        """See `LedgerState.swept_size`."""
+        return self._state.swept_size
+
+    @swept_size.setter
+    def swept_size(self, size: int) -> None:
+        self._state.swept_size = size
+
     def file(self, file: FileKeys) -> StoredFile | None:
         record = self._current(file.record)
         return None if record is None else self._stored(file, record)

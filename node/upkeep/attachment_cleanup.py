@@ -70,13 +70,12 @@ async def paced(items: Iterable[T]) -> AsyncIterator[T]:
 
 @dataclass
 class _Swept:
-    """Cleanup progress: the files of all erasures in a ledger's first `size` blocks are gone."""
+    """Cleanup progress: the files of all erasures in a ledger's first `swept_size` blocks are gone."""
 
-    size: int = 0
     has_caught_up: bool = False
 
     def covers(self, files: StoredFiles) -> bool:
-        return self.has_caught_up and files.erased_seq < self.size
+        return self.has_caught_up and files.erased_seq < files.swept_size
 
 
 class AttachmentCleanup:
@@ -149,12 +148,12 @@ class AttachmentCleanup:
         swept = self._swept[files.ledger_id]
         if swept.covers(files):
             return False
-        erasures = files.erasures(swept.size, ERASURES_AT_ONCE)
+        erasures = files.erasures(files.swept_size, ERASURES_AT_ONCE)
         async for seq, erasure in paced(erasures):
             async for file in paced(files.ended_by(seq, erasure)):
                 if file is not None and not await self._erase_file(files, file):
                     return False
-            swept.size = seq + 1
+            files.swept_size = seq + 1
         swept.has_caught_up = len(erasures) < ERASURES_AT_ONCE
         return not swept.has_caught_up
 

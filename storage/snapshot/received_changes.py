@@ -27,11 +27,12 @@ from storage.store import Store
 
 _DROPPED_INDEX = encode_progress(IndexProgress("dropped"))
 _PROGRESS_EVERY_ROWS = 4_096
-_OWN_KINDS = (b"K", b"Q", b"V", keys.STATE_NODES, keys.OLD_BUCKETS, keys.SAVED_TREES)
+_OWN_KINDS = (b"K", b"Q", b"V", keys.STATE_NODES, keys.OLD_BUCKETS, keys.SAVED_TREES, keys.LEARNED)
 """Key prefixes of the rows that are not copied from a snapshot.
 
 They hold the state maps, and the checkpoints and cosignatures (conflicting ones too), which storage cannot
 verify. This node signs the newest checkpoints itself, and asks its peers for their cosignatures.
+The sender's results of scans would hide erasures that this node has yet to purge.
 """
 
 
