@@ -25,7 +25,7 @@ from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.state_map import StateReplay, StateRow
-from stele.verify.store import Store
+from stele.verify.store import Map, Store
 from stele.verify.withheld import WithheldPlaces
 
 _HASH_SIZE_BYTES = 32
@@ -83,6 +83,8 @@ class Chain:
         self.erasures = Erasures(store)
         self.approvals = ApprovalHistory(ledger, signers, first_seq)
         self.approvals.ended_retentions = EndedRetentions(store)
+        self._early_erasures = Map(store, "early erasures", int, tuple[int, ...])
+        """By the block of the newest clock correction. Only another correction changes them."""
         self.lifetimes = Lifetimes(self.approvals, store)
         """With `history`, detects erasures of still-protected attachments and transaction metadata."""
         self.state = StateReplay(ledger, store) if history and first_seq == 0 else None
@@ -103,7 +105,12 @@ class Chain:
     @property
     def early_erasures(self) -> tuple[int, ...]:
         """The blocks that erased data still under retention, as a later clock correction has revealed."""
-        return self.approvals.ended_retentions.early(self.corrections)
+        if not self.corrections:
+            return ()
+        seq, _ = self.corrections[-1]
+        if seq not in self._early_erasures:
+            self._early_erasures[seq] = self.approvals.ended_retentions.early(self.corrections)
+        return self._early_erasures[seq]
 
     @property
     def index_roots(self) -> RootCounts:

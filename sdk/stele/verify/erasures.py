@@ -33,9 +33,9 @@ class Erasures:
     def awaited_claims(self) -> list[tuple[int, str, str, list[int]]]:
         """Revisions marked as erased by a block not read yet: (that block, table id, key, versions)."""
         versions: dict[tuple[int, str, str], list[int]] = {}
-        if self._claims:
-            for (seq, _), (table, key, version) in sorted(self._claims.items()):
-                versions.setdefault((seq, table, key), []).append(version)
+        for seq, number in sorted(self._claims.newest_keys()):
+            table, key, version = self._claims[seq, number]
+            versions.setdefault((seq, table, key), []).append(version)
         return [(*place, each) for place, each in versions.items()]
 
     def restore(self, erased: int, claims: Sequence[tuple[int, str, str, list[int]]]) -> None:

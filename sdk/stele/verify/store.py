@@ -8,12 +8,13 @@ from __future__ import annotations
 import sys
 from array import array
 from collections import defaultdict
-from collections.abc import Iterator, MutableMapping
+from collections.abc import Iterable, Iterator, MutableMapping
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2s
+from itertools import islice
 from struct import Struct
-from typing import Any, TypeVar
+from typing import Any, Protocol, TypeVar
 
 import msgspec
 
@@ -34,11 +35,25 @@ class StateDamaged(OSError):
     """A verifier's own file does not have what was written. This says nothing about the journal."""
 
 
+class Numbers(Protocol):
+    """A list of 32-bit numbers, such as an array."""
+
+    def __len__(self) -> int: ...
+
+    def __iter__(self) -> Iterator[int]: ...
+
+    def __getitem__(self, index: int, /) -> int: ...
+
+    def __setitem__(self, index: int, value: int, /) -> None: ...
+
+    def append(self, value: int, /) -> None: ...
+
+
 @dataclass(slots=True)
 class Extent:
     """The page numbers and the entry count of one map or list in a store."""
 
-    pages: array[int] = field(default_factory=partial(array, "I"))
+    pages: Numbers = field(default_factory=partial(array, "I"))
     count: int = 0
 
 
@@ -67,6 +82,11 @@ class Store:
 
     def write(self, number: int, page: bytes) -> None:
         self._pages[number] = page
+
+    def drop_map(self, name: str) -> None:
+        """Forget a map. Its pages are not used again."""
+        self.extents.pop(name, None)
+        self.extents.pop(f"directory/{name}", None)
 
     def names(self, prefix: str) -> list[str]:
         """The names of the stored maps and lists that begin with `prefix`, without the prefix."""
@@ -159,8 +179,16 @@ class Map(MutableMapping[_Key, _Value]):
         return len(self._unpaged) + self._extent.count
 
     def __iter__(self) -> Iterator[_Key]:
+        return self._keys(self._pages)
+
+    def newest_keys(self) -> Iterator[_Key]:
+        """All keys, from the newest page on. Cheaper than iteration if the older keys were deleted."""
+        pages = (self._pages[at] for at in reversed(range(len(self._pages))))
+        return islice(self._keys(pages), len(self))
+
+    def _keys(self, pages: Iterable[int]) -> Iterator[_Key]:
         yield from self._unpaged
-        for number in self._pages:
+        for number in pages:
             for entry in self._store.read(number).split(b"\n")[1:-1]:
                 yield self._decode_key(entry.partition(b"\t")[0])
 
