@@ -17,11 +17,12 @@ from typing import Literal
 import msgspec
 
 from stele.audit.journal_copy import CopyDamaged, Incoming, JournalCopy, current_week
+from stele.audit.saved_numbers import restore_store, save_store
+from stele.audit.saved_trees import SavedTrees
 from stele.audit.state_file import Summary
 from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
 from stele.common.observer import log_warning
-from stele.journal.spilled_rows import SpilledRows
 from stele.journal.spilled_store import spilled_store
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
@@ -117,9 +118,14 @@ class Auditor:
         self._store = spilled_store(self._copy.state)
         self._store.unpaged_bytes = 0  # Only pages are saved.
         if summary is not None:
-            self._store.restore(summary.store)
+            restore_store(self._store, self._copy.state, summary.store)
+        self._trees = SavedTrees(self._copy.state, self._store, [] if summary is None else summary.trees)
         self._chain = Chain(
-            self._ledger_id, self._ledger.name, reread=self._reread, new_rows=SpilledRows, store=self._store
+            self._ledger_id,
+            self._ledger.name,
+            reread=self._reread,
+            new_replay=self._trees.new_replay,
+            store=self._store,
         )
         self._chain.withheld_places = WithheldPlaces(self._store)
         self._offset_bytes, self._digest = self._copy.begin_bytes, b""
@@ -127,6 +133,7 @@ class Auditor:
         self._save_at_s = monotonic() + _SAVE_EVERY_S
         if summary is not None:
             take_up(self._chain, summary.head)
+            self._trees.restore(self._chain)
             self._offset_bytes, self._digest = summary.head.mark.offset_bytes, summary.head.mark.digest
 
     def replay(self, progress: Progress | None = None, *, from_start: bool = False) -> None:
@@ -263,9 +270,11 @@ class Auditor:
             return
         if self._incoming is not None:
             self._incoming.sync()
+        trees = self._trees.save(self._chain)
         summary = Summary(
             head=head_of(self._chain, self._mark),
-            store=self._store.saved(),
+            store=save_store(self._store, self._copy.state),
+            trees=trees,
             digest=self._digest,
             stamp=self._copy.stamp,
             copy_bytes=self._copy.size_bytes,
@@ -281,8 +290,13 @@ class Auditor:
         Does nothing without a new checkpoint since the last save, or while verified blocks are not yet in the
         journal copy.
         """
-        if self._is_replayed and self._incoming is None:
-            self._save()
+        if self._is_replayed and self._incoming is None and self._mark is not None:
+            try:
+                self._save()
+                self._trees.restore(self._chain)  # A run that follows for months must check its rows too.
+            except StateDamaged as error:
+                self._rebuild(error, None)
+                self._save()
             self._mark = None
 
     async def follow_once(self, progress: Progress | None = None) -> AuditReport:

@@ -1,20 +1,51 @@
-"""An audit's state on disk. It is derived from the local journal copy, and has no document contents."""
+"""An audit's state on disk. It is derived from the local journal copy.
+
+The trees of provable indexes have values from documents. They share this file, because every version that
+knows the file deletes it when it starts the copy anew or replays it from the first block.
+"""
 
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from hashlib import sha256
 from pathlib import Path
+from zlib import crc32
 
 import msgspec
 
-from stele.journal.spilled_store import SCHEMA, SavedStore, SpilledPages
+from stele.journal.spilled_store import SCHEMA, SpilledPages
+from stele.verify.index_roots import RootRevision
 from stele.verify.saved_chain import Head
 from stele.verify.store import StateDamaged
 
 _SUMMARY_PAGE, _DIGEST_PAGE = -1, -2
+_ROWS_SCHEMA = "CREATE TABLE IF NOT EXISTS rows (owner, key, checksum, row, PRIMARY KEY (owner, key))"
+
+
+class Chunks(msgspec.Struct, frozen=True, array_like=True):
+    """The length of a saved list of numbers, and the concatenated digests of its chunks."""
+
+    count: int
+    digests: bytes
+
+
+SavedStore = tuple[Chunks | bytes, dict[str, tuple[Chunks | bytes, int]]]
+"""A store's checksums, and the pages and entry count of each extent.
+
+Versions up to 0.6.0 save each list as bytes. They cannot decode `Chunks`, and so rebuild the file instead of
+leaving outdated trees in it.
+"""
+
+
+class SavedTree(msgspec.Struct, frozen=True):
+    """Which tree of the file belongs to an index, and the revision with the index's newest root."""
+
+    table_id: str
+    created_seq: int
+    number: int
+    revision: RootRevision | None
 
 
 class Summary(msgspec.Struct, frozen=True):
@@ -29,10 +60,11 @@ class Summary(msgspec.Struct, frozen=True):
     copy_bytes: int
     incoming_bytes: int
     """The size of the verified blocks that still wait for their checkpoint."""
+    trees: list[SavedTree] = []
 
 
 class StateFile(SpilledPages):
-    """The SQLite file with the pages of an audit's state.
+    """The SQLite file with the pages of an audit's state, and with rows by owner and key.
 
     Changes persist only after `commit`. Methods raise StateDamaged and other OSErrors.
     """
@@ -42,7 +74,9 @@ class StateFile(SpilledPages):
 
     def _connect(self) -> sqlite3.Connection:
         self._path.touch(mode=0o600)
-        return sqlite3.connect(self._path, check_same_thread=False)
+        database = sqlite3.connect(self._path, check_same_thread=False)
+        database.execute("PRAGMA secure_delete = ON")
+        return database
 
     @contextmanager
     def _errors(self) -> Iterator[None]:
@@ -57,6 +91,35 @@ class StateFile(SpilledPages):
         with self._errors():
             self._database.execute(SCHEMA)
         super().write(pages)
+
+    def read_row(self, owner: str, key: str) -> bytes:
+        """Read a row that must exist."""
+        query = "SELECT CAST(checksum AS INTEGER), CAST(row AS BLOB) FROM rows WHERE owner = ? AND key = ?"
+        with self._errors():
+            checksum, row = self._database.execute(query, (owner, key)).fetchone() or (0, None)
+        if row is None or checksum != _checksum(key, row):
+            raise StateDamaged(f"{self._path} is damaged")
+        return bytes(row)
+
+    def write_rows(self, owner: str, rows: Mapping[str, bytes | None]) -> None:
+        """Write rows by key. None deletes a row."""
+        upsert = (
+            "INSERT INTO rows VALUES (?, ?, ?, ?) "
+            "ON CONFLICT (owner, key) DO UPDATE SET checksum = excluded.checksum, row = excluded.row"
+        )
+        deleted = ((owner, key) for key, row in rows.items() if row is None)
+        written = (
+            (owner, key, _checksum(key, row), row) for key in sorted(rows) if (row := rows[key]) is not None
+        )
+        with self._errors():
+            self._database.execute(_ROWS_SCHEMA)
+            self._database.executemany("DELETE FROM rows WHERE owner = ? AND key = ?", deleted)
+            self._database.executemany(upsert, written)
+
+    def delete_rows(self, owner: str) -> None:
+        with self._errors():
+            self._database.execute(_ROWS_SCHEMA)
+            self._database.execute("DELETE FROM rows WHERE owner = ?", (owner,))
 
     def summary(self) -> Summary | None:
         """The audit summary that `commit` last saved in this file, or None."""
@@ -84,3 +147,7 @@ class StateFile(SpilledPages):
         self.close()
         self._path.unlink(missing_ok=True)
         self._path.with_name(f"{self._path.name}-journal").unlink(missing_ok=True)
+
+
+def _checksum(key: str, row: bytes) -> int:
+    return crc32(row, crc32(key.encode()))

@@ -45,6 +45,14 @@ class TreeChanges(msgspec.Struct, array_like=True):
     added: dict[str, tuple[bytes, str, bytes]] = {}
 
 
+class Tree(Protocol):
+    """An index's Merkle tree, which is changed by the keys of documents."""
+
+    def root(self) -> bytes: ...
+
+    def change(self, changes: TreeChanges) -> None: ...
+
+
 class ReplayedTree:
     """An index's recomputed Merkle tree, with a map from document keys to tree keys. It starts empty."""
 
@@ -100,6 +108,11 @@ class IndexReplay:
         A valid journal has such a document only if its own block replaces it, or the index build has failed.
         """
 
+    @property
+    def needs_rebuild(self) -> bool:
+        """Whether a new replay of the table's documents must replace this one before the next `check`."""
+        return False
+
     def add(self, provable: Provable, key: str, content: Content | None) -> None:
         """Add a document to the index, which must not have it yet. None is erased or withheld content."""
         if content is None:
@@ -143,7 +156,7 @@ class IndexReplay:
         return not self._hidden
 
     @cached_property
-    def _tree(self) -> ReplayedTree:
+    def _tree(self) -> Tree:
         return ReplayedTree(self._new_rows)
 
     def _flush(self, root: str | None = None, what: str = "") -> None:

@@ -47,8 +47,17 @@ class SavedRoots(msgspec.Struct, frozen=True, array_like=True):
     erased: dict[str, set[str]]
 
 
+class RootRevision(NamedTuple):
+    """The leaf and salt that tie an index's root document to the state map."""
+
+    leaf: shape.Leaf
+    salt: bytes
+
+
 @dataclass(slots=True)
-class _Index:
+class TrackedIndex:
+    """A provable index, as far as the journal has been read."""
+
     table_id: str
     definition: IndexDefinition
     provable: Provable
@@ -57,6 +66,7 @@ class _Index:
     has_root: bool = False
     root: RootDocument | None = None
     """The index's root document as of the last seal; None if it is withheld."""
+    root_revision: RootRevision | None = None
     differences: int = 0
     """The number of entries that the index has gained or lost since the last seal block."""
 
@@ -71,11 +81,11 @@ class IndexRoots:
         self._history = history
         self._new_replay = new_replay or partial(IndexReplay, new_rows=new_rows)
         self._sealed_seq = 0
-        self._indexes: dict[str, list[_Index]] = {}
+        self._indexes: dict[str, list[TrackedIndex]] = {}
         self._documents: dict[str, dict[str, RootDocument | None]] = {}
         """The documents that record index roots, by table id and key; None if the content is not shown."""
-        self._rewritten: set[str] = set()
-        """The keys of the documents that have recorded a new index root since the last seal block."""
+        self._rewritten: dict[str, RootRevision | None] = {}
+        """By key, the revisions that have recorded a new index root since the last seal; None if withheld."""
         self._erased: dict[str, Map[str, bool]] = {}
         """By table id, the keys whose newest revision is an erased put. Any table may get an index later."""
         self.tables: set[str] = set()
@@ -99,7 +109,7 @@ class IndexRoots:
             self._erased_in(table_id).update(dict.fromkeys(keys, True))
         for table in tables:
             self.change_table(table, seq)
-        for index in self._all():
+        for index in self.tracked():
             documents, key = self._place(index)
             index.has_root, index.root = key in documents, documents.get(key)
 
@@ -114,7 +124,7 @@ class IndexRoots:
                 continue
             with rules_checked(f"block {seq}: table {table.id}"):
                 provable = provable_of(definition, table.entry.declaration)
-            index = known.get(definition) or _Index(table.id, definition, provable)
+            index = known.get(definition) or TrackedIndex(table.id, definition, provable)
             index.provable = provable
             if definition.roots not in self._documents:
                 raise Malformed(f"block {seq}: {index} names {definition.roots!r}, not a roots table")
@@ -157,12 +167,12 @@ class IndexRoots:
     def seal(self, seq: int, contents: Contents) -> None:
         """Check index roots at seal block `seq`. Raises for a wrong, stale, missing or orphaned root."""
         self._sealed_seq = seq
-        owned = {(each.definition.roots, root_key(each.definition)) for each in self._all()}
+        owned = {(each.definition.roots, root_key(each.definition)) for each in self.tracked()}
         for table_id, documents in self._documents.items():
             for key in documents:
                 if (table_id, key) not in owned:
                     raise Mismatch(f"block {seq}: the root {key!r} in {table_id} belongs to no index")
-        for index in self._all():
+        for index in self.tracked():
             documents, key = self._place(index)
             if key in documents:
                 self._check(index, documents[key], seq, contents)
@@ -182,10 +192,11 @@ class IndexRoots:
         replay.keep_in(self._history.store.scratch)
         return replay
 
-    def _all(self) -> Iterator[_Index]:
+    def tracked(self) -> Iterator[TrackedIndex]:
+        """The provable indexes that exist now."""
         return (index for indexes in self._indexes.values() for index in indexes)
 
-    def _place(self, index: _Index) -> tuple[dict[str, RootDocument | None], str]:
+    def _place(self, index: TrackedIndex) -> tuple[dict[str, RootDocument | None], str]:
         return self._documents[index.definition.roots or ""], root_key(index.definition)
 
     def _write_root(self, leaf: shape.Leaf, seq: int, content: Content | None) -> None:
@@ -194,7 +205,7 @@ class IndexRoots:
             documents.pop(leaf.key, None)
             return
         documents[leaf.key] = None if content is None else shape.decode(_root_decoder, content.payload, where)
-        self._rewritten.add(leaf.key)
+        self._rewritten[leaf.key] = None if content is None else RootRevision(leaf, content.salt)
 
     def _remove(self, table_id: str, key: str, put_seq: int) -> None:
         for index in self._indexes.get(table_id, ()):
@@ -202,7 +213,7 @@ class IndexRoots:
             if index.replay is not None:
                 index.replay.remove(key)
 
-    def _check(self, index: _Index, root: RootDocument | None, seq: int, contents: Contents) -> None:
+    def _check(self, index: TrackedIndex, root: RootDocument | None, seq: int, contents: Contents) -> None:
         is_rewritten = root_key(index.definition) in self._rewritten
         is_same = root is not None and index.root is not None and root.root == index.root.root
         # Every revision has its own tag, so this needs no contents.
@@ -214,6 +225,7 @@ class IndexRoots:
         index.has_root, index.root = True, root
         if not is_rewritten:
             return
+        index.root_revision = self._rewritten[root_key(index.definition)]
         recomputed, not_recomputed = self.counts
         what = f"block {seq}: root of {index}"
         if root is not None and self._replay(index, seq, contents).check(root.root, what):
@@ -221,9 +233,9 @@ class IndexRoots:
         else:
             self.counts = RootCounts(recomputed, not_recomputed + 1)
 
-    def _replay(self, index: _Index, seq: int, contents: Contents) -> IndexReplay:
+    def _replay(self, index: TrackedIndex, seq: int, contents: Contents) -> IndexReplay:
         replay = index.replay
-        if replay is None:
+        if replay is None or replay.needs_rebuild:
             replay = index.replay = self._empty_replay(index.definition.created_seq)
             erased = self._erased.get(index.table_id, ())
             for key, content in contents(index.table_id):

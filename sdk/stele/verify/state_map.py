@@ -242,6 +242,11 @@ class StateReplay:
             depth += 2
         return next((_parsed(row) for row in _split(tree) if row.startswith(place)), None)
 
+    def checked_row(self, table_id: str, key: str) -> StateRow | None:
+        """Like `row`, but raises StateDamaged unless the saved nodes above the row lead to the root."""
+        self._check(*self._top(), [place_of(self._ledger_id, table_id, key)], 0)
+        return self.row(table_id, key)
+
     def buckets(self) -> Iterator[bytes]:
         """The rows of every non-empty bucket, in order, as of the last `root`."""
         return self._buckets(self._top()[1])
