@@ -24,7 +24,7 @@ from stele.cli.verification import (
 from stele.client import CheckpointFile, ServerFailed, Unavailable
 
 KEEP_S = 600.0
-"""Interval at which a continuous audit saves its progress. Each save writes the whole audit state."""
+"""Interval at which a continuous audit saves its progress."""
 
 
 def audit(

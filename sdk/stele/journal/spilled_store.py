@@ -12,7 +12,7 @@ from zlib import crc32
 
 from stele.common.errors import InputError
 from stele.common.temporary_database import file_errors, temporary_database
-from stele.verify.store import Extent, StateDamaged, Store
+from stele.verify.store import Numbers, StateDamaged, Store
 
 BUDGET_VARIABLE = "STELE_VERIFY_MEMORY_MB"
 _BUDGET_MB = 200
@@ -50,9 +50,6 @@ class SpilledPages:
             self._database.executemany(query, pages)
 
 
-SavedStore = tuple[bytes, dict[str, tuple[bytes, int]]]
-
-
 class SpilledStore(Store):
     """Keeps the pages that exceed its budget in a file. Its methods raise OSError.
 
@@ -65,7 +62,7 @@ class SpilledStore(Store):
         self._free_bytes = budget_bytes - self.unpaged_bytes
         self._cached: OrderedDict[int, bytes] = OrderedDict()
         self._dirty: set[int] = set()
-        self._checksums = array("I")
+        self._checksums: Numbers = array("I")
 
     def add(self, page: bytes) -> int:
         """Add a page, and return its number."""
@@ -89,20 +86,16 @@ class SpilledStore(Store):
         self._dirty.add(number)
         self._cache(number, page)
 
-    def saved(self) -> SavedStore:
-        """Flush all pages, and return the state that `restore` needs.
+    def saved(self) -> Numbers:
+        """Flush all pages, and return their checksums. Save `extents` with them.
 
         Only pages are saved, so the budget for data outside pages, `unpaged_bytes`, must be 0 from the start.
         """
         self._flush([(number, self._cached[number]) for number in self._dirty])
-        extents = {name: (bytes(at.pages), at.count) for name, at in self.extents.items()}
-        return bytes(self._checksums), extents
+        return self._checksums
 
-    def restore(self, saved: SavedStore) -> None:
-        checksums, extents = saved
-        self._checksums = array("I", checksums)
-        for name, (pages, count) in extents.items():
-            self.extents[name] = Extent(array("I", pages), count)
+    def restore(self, checksums: Numbers) -> None:
+        self._checksums = checksums
 
     def _cache(self, number: int, page: bytes) -> None:
         self._cached[number] = page
