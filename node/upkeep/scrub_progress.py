@@ -62,8 +62,13 @@ class ProgressFile:
         return Progress(min(found.finished_s, time.time()), found.ledgers)
 
     def save(self, progress: Progress) -> None:
-        try:
-            with replacing(self._path, syncs=False) as file:  # A sync would block the event loop.
-                file.write(msgspec.json.encode(progress))
-        except OSError as error:
-            _log.warning("cannot save the scrub's progress", reason=str(error))
+        save_progress(self._path, progress)
+
+
+def save_progress(path: Path, progress: object) -> None:
+    """Replace a file of progress. A failure is only logged, because it only makes a check repeat work."""
+    try:
+        with replacing(path, syncs=False) as file:  # A sync would block the event loop.
+            file.write(msgspec.json.encode(progress))
+    except OSError as error:
+        _log.warning("cannot save the scrub's progress", reason=str(error))

@@ -74,6 +74,11 @@ def _is_intact(disk: Disk, prefix: bytes, row: bytes) -> bool:
         for path in node.paths:
             inner.link(path, node_of(disk.get(node_key(prefix, path))).summary())
         return inner == node
+    return is_intact_bucket(node)
+
+
+def is_intact_bucket(node: Bucket) -> bool:
+    """Whether a leaf's entries are in order, and have the right hashes. Raises ValueError."""
     bucket = Bucket([], [], [])
     for key, amount, tag in zip(node.keys, node.amounts, node.tags, strict=True):
         bucket.change(key, (amount, tag))

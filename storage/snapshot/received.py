@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from stele.common.files import replacing
 from storage import directory
 from storage.check.findings import Progress, no_progress
 from storage.directory import Step, nothing
@@ -194,7 +195,7 @@ class ReceivedSnapshot:
             directory.sync_tree(files)
             reader = SequenceReader(files)
             try:
-                digest = reader.digest(cancelled.is_set)
+                digest = reader.digest(cancelled.is_set, pauses=self._has_data())
             finally:
                 reader.close()
         except OSError as error:
@@ -249,4 +250,8 @@ class ReceivedSnapshot:
             step("own")
             carry_own_rows(store, engine, continued, progress)
             engine.flush()
+        if not has_data:
+            # Before the swap, so that no crash leaves the sender's trees without the mark.
+            with replacing(self._data_dir / directory.UNCHECKED):
+                pass
         directory.complete(self._data_dir, step)

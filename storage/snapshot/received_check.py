@@ -149,6 +149,10 @@ def _carry_erasures(store: Store, received: Engine, state: LedgerState, first_se
     own status. An empty node adopts the sender's files and the sender's status.
     """
     applied_index = int.from_bytes(received.get(keys.APPLIED_INDEX) or b"", "big")
+    indexes = [each.raft_index for each in state.erasures.summaries]
+    indexes += [each.raft_index for each in state.erasures.values()]
+    if not store.machine.ledgers and max(indexes, default=0) <= applied_index:
+        return
     writer, end = RowWriter(received), keys.end_of(keys.of_ledger(b"E", state.number))
     for key, value in received.scan(keys.erasure(state.number, first_seq), end):
         row = rows.decode_erasure(value)

@@ -1,8 +1,9 @@
-"""Update this node's indexes with the documents that a received snapshot's new blocks have changed."""
+"""Update this node's indexes for a received snapshot's new blocks, or check the roots of adopted indexes."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from copy import copy
 from functools import partial
 
 from stele.format.erasure import parse_erasure
@@ -13,7 +14,7 @@ from storage import keys, rows
 from storage.apply.index_writes import entries_of
 from storage.check.findings import Progress
 from storage.check.fsck_indexes import indexed_tables
-from storage.check.fsck_trees import KnownNodes, TreeEntries
+from storage.check.fsck_trees import KnownNodes, TreeEntries, check_trees
 from storage.engine import Engine
 from storage.erased_ranges import stem_of
 from storage.index.definition import Index, encode_progress
@@ -21,7 +22,7 @@ from storage.index.provable import HEAD, decode_head, node_key
 from storage.index.step import entry_row
 from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState, TableState, stored_blocks
-from storage.snapshot.received_rows import RowWriter
+from storage.snapshot.received_rows import Refusal, RowWriter, refusing_damage
 
 _TREE_CHANGES_IN_MEMORY_MAX = 8_192
 
@@ -87,6 +88,32 @@ def update_indexes(
     _write_nodes(all_trees)
     writer.flush()
     return known
+
+
+def check_index_roots(received: Engine, found: LedgerState, progress: Progress) -> None:
+    """Compare the stored roots of sealed trees with the journal's, and check the changes since the seal.
+
+    The nodes below the roots are left to storage/check/scrub_adopted.py. Raises RulesViolated and
+    StorageFailed.
+    """
+    tables, known = [copy(each) for each in found.tables.values()], dict[bytes, KnownNodes]()
+    newer_keys: dict[int, list[str]] = {}
+    with refusing_damage(f"ledger {found.name!r} indexes"):
+        for table in tables:
+            table.indexes = {name: each for name, each in table.indexes.items() if _is_sealed_or_staged(each)}
+            for index in table.indexes.values():
+                head = decode_head(received.get(index.tree_prefix + HEAD) or b"")
+                known[index.prefix] = KnownNodes(head.erased, newer_keys.setdefault(table.number, []))
+        if known and found.sealed is not None:
+            unsealed = _changed_documents(received, found, found.sealed.size, set(newer_keys), progress)
+            for number, key, seq in unsealed:
+                if seq >= found.sealed.size:
+                    newer_keys[number].append(key)
+    check_trees(received, Refusal(), progress, found.name, found.row, tables, known)
+
+
+def _is_sealed_or_staged(index: Index) -> bool:
+    return index.tree is not None and (index.tree.is_published or index.tree.staged_changes > 0)
 
 
 def _changed_documents(

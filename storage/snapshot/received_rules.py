@@ -51,13 +51,9 @@ from storage.ledger_state import (
     stored_blocks,
 )
 from storage.legacy import Legacy, legacy_at, legacy_of_missed
-from storage.retention import deletable_at_us, find_written_at_us, ledger_kept_until_us
-from storage.snapshot.received_journal import (
-    check_continued,
-    check_index_roots,
-    check_shared_rows,
-    check_whole,
-)
+from storage.retention import deletable_at_us, ledger_kept_until_us, writes_contents
+from storage.snapshot.received_indexes import check_index_roots
+from storage.snapshot.received_journal import check_continued, check_shared_rows, check_whole
 from storage.snapshot.received_revisions import check_missed_revisions
 from storage.snapshot.received_signatures import check_signatures
 from storage.snapshot.received_tables import check_table_numbers, check_tables
@@ -173,24 +169,26 @@ def _check_ledger(
     # Any other ledger that this node lacks was created after the last entry that it has applied.
     waived = store.legacy.waived_in_snapshots(is_known=own is not None)
     check_tables(received, own, found, legacy_at(0).waived_in_imports if is_foreign else waived)
-    # Also without rules: only the journal shows that the rows hide none. A new node has nothing to protect.
-    if store.machine.ledgers:
-        if own is None:
-            missing = check_whole(received, found, progress)
-        else:
-            missing = check_continued(store.engine, own, continued[own.name], received, found, progress)
-        _count_missing(store, received, found, missing)
-        # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
-        if found.phase == "replaying" and (missing or found.row.awaited or has_rules):
-            raise _lacking("import", "the origin of the import", found)
-        # A ledger that was live here has since taken only commands, under this node's version or a later one.
-        legacy = legacy_of_missed(_required_version(received), 0 if own is None else store.required_version)
-        check_missed_revisions(received, own, found, legacy, progress)
-    else:
-        check_index_roots(received, found, progress)  # Its cosignature vouches for them.
-    _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
     if not is_foreign and (own is None or own.phase == "live"):
         _check_times(received, 0 if own is None else own.size, found, store.machine.earliest_at(0))
+    if not store.machine.ledgers:
+        # A new node has nothing to protect, and trusts the sender's rows. It reads none of the past.
+        check_index_roots(received, found, progress)
+        _check_keep_days(received, found, 0)
+        return
+    # Also without rules: only the journal shows that the rows hide none.
+    if own is None:
+        missing = check_whole(received, found, progress)
+    else:
+        missing = check_continued(store.engine, own, continued[own.name], received, found, progress)
+    _count_missing(store, received, found, missing)
+    # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
+    if found.phase == "replaying" and (missing or found.row.awaited or has_rules):
+        raise _lacking("import", "the origin of the import", found)
+    # A ledger that was live here has since taken only commands, under this node's version or a later one.
+    legacy = legacy_of_missed(_required_version(received), 0 if own is None else store.required_version)
+    check_missed_revisions(received, own, found, legacy, progress)
+    _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
     if not store.legacy.has_unmarked_requests and not is_foreign:
         check_signatures(received, own, found, store.required_version)
     if (has_rules or files_table(found)) and not is_foreign:
@@ -274,16 +272,25 @@ def _check_ledger_retention(
                     days = decode_entry(_change(received, found, leaf.key, seq).payload).keep_days
                     row = msgspec.structs.replace(row, keep_days=max(row.keep_days, days))
             last_at = header.at_us
-    keep_days = max([row.keep_days, *(each.keep_days for each in _catalogue_entries(received, found))])
+    _check_keep_days(received, found, row.keep_days)
     is_shortened = not store.legacy.correction_may_shorten_retention and (
         ledger_kept_until_us(found.row, found.last_at) < kept_us
     )
-    if found.row.keep_days < keep_days or is_shortened:
-        raise _lacking("retention", f"the retention of {keep_days} days", found)
+    if is_shortened:
+        raise _lacking("retention", f"the retention of {found.row.keep_days} days", found)
     if found.row.corrected_from < corrected_from:
         raise _lacking("retention", "the time before a correction, from which a retention counts", found)
-    if found.written_at != find_written_at_us(received, found):
+    missed = (stored_block(received, found.number, seq) for seq in reversed(range(since_seq, found.size)))
+    written = (each.commit().at for each in missed if writes_contents(found, each))
+    if found.written_at != next(written, 0 if own is None else own.written_at):
         raise _lacking("retention", "the time of the latest write, from which a retention counts", found)
+
+
+def _check_keep_days(received: Engine, found: LedgerState, known_days: int) -> None:
+    """Check that a ledger is kept for `known_days`, and for the longest retention that a table has had."""
+    keep_days = max([known_days, *(each.keep_days for each in _catalogue_entries(received, found))])
+    if found.row.keep_days < keep_days:
+        raise _lacking("retention", f"the retention of {keep_days} days", found)
 
 
 def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.RevisionRow:
@@ -316,10 +323,15 @@ def _check_deletable(store: Store, own: LedgerState, legacy: Legacy) -> None:
 
 
 def _new_erasures(received: Engine, own: LedgerState | None, found: LedgerState) -> Iterator[int]:
-    """The erasure blocks that this node has not applied."""
-    for seq, block in stored_blocks(received, found.number, 0 if own is None else own.size, found.size):
-        if parse_header(block.header).kind == "erasure":
-            yield seq
+    """The erasure blocks that this node has not applied, according to their rows.
+
+    `check_continued` and `check_whole` show that each erasure block has its row.
+    """
+    prefix = keys.of_ledger(b"E", found.number)
+    for key, _ in received.scan(
+        keys.erasure(found.number, 0 if own is None else own.size), keys.end_of(prefix)
+    ):
+        yield int.from_bytes(key.removeprefix(prefix))
 
 
 def _check_erasure(store: Store, received: Engine, found: LedgerState, seq: int) -> None:

@@ -121,8 +121,8 @@ class SequenceReader:
             if entry is not None and self._open is not None and self._open[0] == entry.name:
                 prefetch(self._open[1], start, size)
 
-    def digest(self, cancelled: Callable[[], bool] = lambda: False) -> bytes:
-        """SHA-256 of the snapshot's whole byte stream. Takes at most half of a processor.
+    def digest(self, cancelled: Callable[[], bool] = lambda: False, *, pauses: bool = True) -> bytes:
+        """SHA-256 of the snapshot's whole byte stream. With `pauses`, takes at most half of a processor.
 
         Ends early when `cancelled`, with a digest that means nothing.
         """
@@ -134,7 +134,8 @@ class SequenceReader:
             hashed.update(self.read(offset, limits.SNAPSHOT_READ_SIZE_BYTES))
             # Waiting for a processor or the disk is a pause already.
             due_s = began_s + 2 * (time.thread_time() - used_s)
-            time.sleep(max(0.0, due_s - time.perf_counter()))
+            if pauses:
+                time.sleep(max(0.0, due_s - time.perf_counter()))
         return hashed.digest()
 
     def close(self) -> None:

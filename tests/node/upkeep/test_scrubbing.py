@@ -13,6 +13,7 @@ from node.trust.checkpoints import Checkpoints
 from node.upkeep import scrubbing as upkeep_scrubbing
 from node.upkeep.scrubbing import Scrubbing
 from storage import keys
+from storage.directory import UNCHECKED
 from storage.engine import Batch
 from storage.errors import InvariantBroken
 from storage.rows import PACKED_TIME_AT, decode_block
@@ -49,6 +50,16 @@ def test_a_sound_node_is_scrubbed_round_after_round(tmp_path: Path) -> None:
     text = served.ask("GET", "/metrics").body.decode()
     assert "stele_scrub_rounds" in text
     assert "stele_scrub_blocks" in text
+    served.stop()
+
+
+def test_adopted_trees_are_checked_although_the_scrub_is_off(tmp_path: Path) -> None:
+    served = ServedNode(tmp_path, {"scrub_rows_per_s": 0}).start()
+    mark = served.node.config.data_dir / UNCHECKED
+    served.stop()
+    mark.touch()
+    served = ServedNode(tmp_path, {"scrub_rows_per_s": 0}).start()
+    eventually(lambda: not mark.exists())
     served.stop()
 
 

@@ -12,14 +12,17 @@ from stele.rules.provable import Provable, RootDocument
 from stele.verify.chain import Chain
 from storage import keys, limits
 from storage.apply import seal
+from storage.apply.recovery import load_without_maps
 from storage.check import fsck, tamper
 from storage.check.findings import FsckReport, no_progress
 from storage.check.fsck_indexes import check_indexes
+from storage.check.scrub_adopted import AdoptedTree, TreeProgress
 from storage.check.scrub_trees import check_tree_row_at
 from storage.command_versions import LATEST_VERSION
 from storage.commands import BuildIndex, CreateProvableIndex, Erase, Import, RequireVersion, Seal
 from storage.errors import InvariantBroken
 from storage.index.provable import HEAD, NODES, STAGED, StoredTree
+from storage.snapshot.received_indexes import check_index_roots
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.index.replica import TABLE, Replica
@@ -47,6 +50,13 @@ def scrub(disk, state):
     start = b""
     while start is not None:
         start = check_tree_row_at(disk, state, start)
+
+
+def check_adopted(disk, state):
+    table = state.tables[TABLE]
+    tree = AdoptedTree(disk, TreeProgress(state.number, table.indexes["x"].number))
+    while not tree.step(state, table, table.indexes["x"]):
+        pass
 
 
 def verify(replica):
@@ -99,6 +109,7 @@ def test_every_state_of_builds_writes_and_imports_is_sound(seed, monkeypatch):
         target.apply(*commands)
         assert findings(target.disk, target.state) == []
         scrub(target.disk, target.state)
+        check_index_roots(target.disk, load_without_maps(target.disk)[LEDGER], no_progress)
 
     for number in range(60):
         step(replica, *(some_command(replica, chosen) for _ in range(chosen.randint(1, 3))))
@@ -156,6 +167,8 @@ def test_an_altered_or_missing_row_is_found(books, part):
         if part == NODES:
             with pytest.raises(InvariantBroken):
                 scrub(engine, state_of(books))
+            with pytest.raises(InvariantBroken):
+                check_adopted(engine, state_of(books))
         set_row(books, key, row)
     assert findings(engine, state_of(books)) == []
 
@@ -217,5 +230,10 @@ def test_a_snapshot_with_a_wrong_root_is_refused(books, follower, tmp_path, forg
         if is_dropped:
             committed(leader.one(leader.drop_index(TABLE, "x")))
         committed(leader.one(leader.seal()))
-    with refused_for("rows", "tree"):
-        install(leader, follower)
+    if follower is books or forgery[0] is not Provable:
+        with refused_for("rows", "tree"):
+            install(leader, follower)
+        return
+    install(leader, follower)
+    with closing(Store.open(leader.path)) as store, pytest.raises(InvariantBroken, match="its document"):
+        check_adopted(store.engine, store.machine.ledgers[LEDGER])

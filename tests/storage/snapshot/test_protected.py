@@ -309,7 +309,9 @@ def test_an_erasure_of_contents_that_the_follower_never_had_needs_its_clock(
     clock_us = leader.now + days * DAY_US
     leader.now += 40 * DAY_US
     committed(leader.one(Erase(LEDGER, "cars", "new", None, "early", *stamps(leader)[:3])))
-    receiver = follower if is_known else Driver(tmp_path / "empty")
+    receiver = follower if is_known else Driver(tmp_path / "other")
+    if not is_known:
+        receiver.one(CreateLedger("other", b"o" * 16, b"t" * 16, receiver.tick(), "tester", True))
     asked: list[int] = []
     receiver.store.machine.check_time = asked.append
     install(leader, receiver)

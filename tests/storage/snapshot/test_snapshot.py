@@ -112,7 +112,8 @@ def test_a_snapshot_is_the_store_as_it_was(leader: Driver, tmp_path: Path) -> No
     assert list(follower.raft_rows.scan(b"", b"\xff")) == [(b"b", b"this node's log")]
     follower.close()
     assert fsck.check(tmp_path / "follower").findings == []
-    assert sorted(each.name for each in (tmp_path / "follower").iterdir()) == ["lock", "store", "synced"]
+    names = sorted(each.name for each in (tmp_path / "follower").iterdir())
+    assert names == ["lock", "store", "synced", "unchecked"]
     snapshots.release()
     snapshots.remove()
     assert not (leader.path / directory.CHECKPOINT).exists()
