@@ -20,7 +20,6 @@ from stele.cli.diagnostics import Diagnostics, gather_diagnostics
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.waiting import (
-    WAIT_S_DEFAULT,
     promote_when_caught_up,
     starting_members,
     wait_for_standby,
@@ -35,7 +34,7 @@ FINDING_COLUMNS = ("check", "result", "node", "code", "detail", "remedy")
 
 cluster_app = App(name="cluster", help="Show the cluster, change its members, transfer its leadership.")
 
-WaitS = Annotated[float, Parameter(name="--wait-s")]
+WaitS = Annotated[float | None, Parameter(name="--wait-s")]
 
 
 @cluster_app.command(name="status")
@@ -45,7 +44,7 @@ def cluster_status(
     lose: str | None = None,
     wait: Flag = False,
     allow_lost_keys: Flag = False,
-    wait_s: WaitS = WAIT_S_DEFAULT,
+    wait_s: WaitS = None,
     session: Session = SESSION,
 ) -> int:
     """Show members, their progress, and which zones could fail now.
@@ -66,8 +65,9 @@ def cluster_status(
         With --wait, only warn of a voter whose cosigner key is lost or retired, as after a lost disk.
     wait_s
         Timeout for --wait, in seconds; then exit code 5.
+        By default, it gives up after an hour without progress.
     """
-    if wait:
+    if wait and wait_s is not None:
         # No single call may take longer than the timeout.
         session = replace(session, timeout_s=min(session.timeout_s, max(wait_s, 1.0)))
     with session.open() as client:
@@ -194,7 +194,7 @@ def add_member(
     http: str,
     promote: Flag = False,
     standby: Flag = False,
-    wait_s: WaitS = WAIT_S_DEFAULT,
+    wait_s: WaitS = None,
     session: Session = SESSION,
 ) -> None:
     """Add a node as a learner: it receives the log, but does not vote yet.
@@ -217,7 +217,7 @@ def add_member(
         Never make it a voter: it keeps a copy in another region, for steled recover. A learner that is added
         again with this flag becomes a standby.
     wait_s
-        Timeout for --promote, in seconds.
+        Timeout for --promote, in seconds. By default, it gives up after an hour without progress.
     """
     if standby and promote:
         raise UsageError("a standby never votes: give either --standby or --promote")
@@ -234,7 +234,7 @@ def promote_member(
     /,
     *,
     wait: Flag = False,
-    wait_s: WaitS = WAIT_S_DEFAULT,
+    wait_s: WaitS = None,
     session: Session = SESSION,
 ) -> None:
     """Promote a learner to voter. Refused, with exit code 4, until it has caught up.
@@ -246,7 +246,7 @@ def promote_member(
     wait
         Wait until it has caught up.
     wait_s
-        Timeout for --wait, in seconds.
+        Timeout for --wait, in seconds. By default, it gives up after an hour without progress.
     """
     with session.open() as client:
         member = promote_when_caught_up(client, node, wait_s) if wait else client.promote_member(node)
@@ -290,7 +290,7 @@ def replace_member(
     raft: str,
     http: str,
     zone: str | None = None,
-    wait_s: WaitS = WAIT_S_DEFAULT,
+    wait_s: WaitS = None,
     session: Session = SESSION,
 ) -> None:
     """Replace a member, running or not, with a new node.
@@ -311,7 +311,7 @@ def replace_member(
     zone
         Availability zone of the new node; by default that of the old one.
     wait_s
-        Timeout for catching up, in seconds.
+        Timeout for catching up, in seconds. By default, it gives up after an hour without progress.
     """
     if old == new:
         raise UsageError("ids are never used again: the new node needs an id of its own")

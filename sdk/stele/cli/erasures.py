@@ -11,12 +11,15 @@ from stele.cli.erasure_previews import announce_effects, show_preview
 from stele.cli.exits import UsageError, complain
 from stele.cli.key_hints import hinting_at_key
 from stele.cli.output import item_of
-from stele.cli.waiting import wait_until
+from stele.cli.waiting import Headway, wait_until
 from stele.client import BlockingLedger, Erasure, ErasureReplica
 from stele.common.observer import Meter
 from stele.format.deprecation import moved
 
 WAIT_S_DEFAULT = 120.0
+"""Without --wait-s, a command gives up after this long without progress."""
+REWRITING_WAIT_S = 3600.0
+"""The extra time while replicas only have to rewrite their files, of which they report no progress."""
 VERSIONS_MAX = 1_000
 """The most document versions that one erasure request may name (docs/reference/limits.md)."""
 
@@ -24,7 +27,7 @@ REPLICA_COLUMNS = ("id", "complete", "completed_at", "waiting_for")
 DELAY_COLUMNS = ("paused_until", "awaited_members")
 
 AllVersions = Annotated[bool, Parameter(name="--all", negative="")]
-WaitS = Annotated[float, Parameter(name="--wait-s")]
+WaitS = Annotated[float | None, Parameter(name="--wait-s")]
 
 erasure_app = App(name="erasure", help="Erase the content of revisions permanently, and show the progress.")
 
@@ -41,7 +44,7 @@ def create_erasure(
     all_versions: AllVersions = False,
     preview: Flag = False,
     wait: bool = True,
-    wait_s: WaitS = WAIT_S_DEFAULT,
+    wait_s: WaitS = None,
     idempotency_key: str | None = None,
     session: Session = SESSION,
 ) -> None:
@@ -68,7 +71,7 @@ def create_erasure(
     wait
         Wait until every replica has finished.
     wait_s
-        Timeout for --wait, in seconds.
+        Timeout for --wait, in seconds. By default, it gives up when the nodes make no progress.
     """
     if (versions is None) != all_versions:
         raise UsageError("give either --versions or --all")
@@ -106,7 +109,7 @@ def show_erasure(
     /,
     *,
     wait: Flag = False,
-    wait_s: WaitS = WAIT_S_DEFAULT,
+    wait_s: WaitS = None,
     session: Session = SESSION,
 ) -> None:
     """Show an erasure, and its progress on each replica.
@@ -120,7 +123,7 @@ def show_erasure(
     wait
         Wait until every replica has finished; exit code 5 on timeout.
     wait_s
-        Timeout for --wait, in seconds.
+        Timeout for --wait, in seconds. By default, it gives up when the nodes make no progress.
     """
     with session.open() as client:
         reached = client.ledger(ledger)
@@ -146,17 +149,26 @@ def parse_versions(text: str) -> list[int]:
     return list(dict.fromkeys(chosen))
 
 
-def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float) -> Erasure:
-    """Wait until every replica has finished. Raises Unavailable after `wait_s`."""
+def _until_complete(ledger: BlockingLedger, erasure: Erasure, wait_s: float | None) -> Erasure:
+    late = f"check later with stele erasure show {ledger.name} {erasure.seq}: not every replica finished"
+    return wait_for_replicas(ledger, erasure.seq, wait_s, late)
+
+
+def wait_for_replicas(ledger: BlockingLedger, seq: int, wait_s: float | None, late: str) -> Erasure:
+    """Wait until every replica has finished the erasure in block `seq`. Raises as `wait_until`."""
+    headway = Headway(WAIT_S_DEFAULT)
 
     def look(bar: Meter) -> Erasure | str:
-        found = ledger.erasure(erasure.seq)
+        found = ledger.erasure(seq)
+        for each in found.replicas:
+            headway.note((each.id, each.waiting_for, each.awaited_members, each.paused_until is None))
+        if all(each.complete or each.waiting_for == "files" for each in found.replicas):
+            headway.excuse(REWRITING_WAIT_S)
         done = sum(replica.complete for replica in found.replicas)
-        bar.update(done, completed=done)
+        bar.update(done, completed=done / max(1, len(found.replicas)))
         return found if found.complete else _state(found)
 
-    late = f"check later with stele erasure show {ledger.name} {erasure.seq}: not every replica finished"
-    return wait_until("erasing", "replicas", look, wait_s, late, total=len(erasure.replicas))
+    return wait_until("erasing", "replicas", look, wait_s, late, headway=headway)
 
 
 def _state(erasure: Erasure) -> str:

@@ -10,7 +10,7 @@ from cyclopts import App
 from stele.cli.connection import SESSION, Session, Unverified
 from stele.cli.exits import Exit, complain
 from stele.cli.member_addresses import with_reachable_addresses
-from stele.cli.waiting import WAIT_S_DEFAULT, wait_until
+from stele.cli.waiting import Headway, wait_until
 from stele.client import ClusterStatus, IndexInfo, QueryNotice, SteleError
 from stele.common.observer import Meter
 from stele.query.plan.advice import advise
@@ -36,7 +36,7 @@ def create_index(
     provable: bool = False,
     sum: str | None = None,
     wait: bool = False,
-    wait_s: float = WAIT_S_DEFAULT,
+    wait_s: float | None = None,
     session: Session = SESSION,
 ) -> int:
     """Create an index of some fields. Idempotent for the same definition.
@@ -62,21 +62,23 @@ def create_index(
     wait
         Return once the index is ready. Exit code 4: the documents violate its constraint.
     wait_s
-        Timeout for --wait, in seconds.
+        Timeout for --wait, in seconds. By default, it gives up after an hour without progress.
     """
     with session.open() as client, warnings.catch_warnings(action="ignore", category=QueryNotice):
         opened = client.ledger(ledger)
         name = name or index_name(fields, provable=provable, sum=sum)
         made = opened.create_index(table, name, fields, unique=unique, provable=provable, sum=sum)
+        headway = Headway()
 
         def look(bar: Meter) -> IndexInfo | str:
             index = opened.index(table, made.name)
+            headway.note("documents", index.documents_done)
             bar.update(index.documents_done, completed=index.documents_done / max(index.documents_total, 1))
             return f"{index.documents_total:,} documents" if index.state == "building" else index
 
         if wait:
             late = f"the index is built in the background, and is not ready: {made.name}"
-            made = wait_until(f"building {made.name}", "documents", look, wait_s, late)
+            made = wait_until(f"building {made.name}", "documents", look, wait_s, late, headway=headway)
     session.printer().item(made)
     if made.state == "failed":
         remedy = "correct the documents, drop it, and create it again"

@@ -14,7 +14,7 @@ from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Output, Session, read_policy
 from stele.cli.erasure_lists import read_list, show_result, versions_text
 from stele.cli.erasure_previews import effect_lines, plan_lines, show_preview, show_warnings, summary
-from stele.cli.erasures import WAIT_S_DEFAULT, WaitS, erasure_app
+from stele.cli.erasures import WAIT_S_DEFAULT, WaitS, erasure_app, wait_for_replicas
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import TERMINAL
 from stele.cli.queries import value_of
@@ -59,8 +59,8 @@ class Steps:
     wait: bool = True
     """Wait until every node has removed the erased contents from its disk."""
 
-    wait_s: WaitS = WAIT_S_DEFAULT
-    """Timeout for --wait, in seconds."""
+    wait_s: WaitS = None
+    """Timeout for --wait, in seconds. By default, it gives up when the nodes make no progress."""
 
 
 STEPS = Steps()
@@ -268,7 +268,10 @@ def _carry_out(
     if files.pending is not None and not result.kept:
         files.pending.unlink()
     if steps.wait:
-        ledger.wait_until_cleared(result, wait_s=steps.wait_s)
+        if steps.wait_s is None and result.erased:
+            late = "all is committed; repeat this to wait again: not every replica finished"
+            wait_for_replicas(ledger, max(each.seq for each in result.erased), None, late)
+        ledger.wait_until_cleared(result, wait_s=WAIT_S_DEFAULT if steps.wait_s is None else steps.wait_s)
     show_result(result.erased, result.kept, result.rules, output)
     complain(
         f"proved {plural(len(result.erased), 'erasure')}" + (f" in {files.result}" if files.result else "")
