@@ -116,6 +116,9 @@ SNAPSHOT_CHUNK_SIZE_BYTES = 256 << 10
 SNAPSHOT_CHUNKS_IN_FLIGHT_MAX = 16
 """Chunks sent to one follower and not yet answered."""
 
+SNAPSHOT_CHECKED_BYTES_S_MIN = 16 << 20
+"""A follower reports no progress while it hashes a received snapshot, so it gets the time for this rate."""
+
 SNAPSHOT_RETRY_S = 10.0
 """Delay before a leader tries again to make a snapshot."""
 

@@ -47,6 +47,7 @@ from node.upkeep.learning import finish_surveys, keep_learned
 from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
 from node.upkeep.recovery import open_store
+from node.upkeep.scrub_adopted import AdoptedTrees
 from node.upkeep.snapshots import Installation
 from node.upkeep.store_watch import warn_if_peers_are_missing, warn_if_waiting, watch_store
 from node.wiring import Services
@@ -189,6 +190,7 @@ class Node:
             "upgrading": services.upgrading.run,
             "indexing": partial(services.indexing.run, new_idle()),
             "scrubbing": services.scrubbing.run,
+            "adopted trees": AdoptedTrees(services.store, self.config.data_dir).run,
             "witnessing": services.witnessing.run,
             "timestamping": services.timestamping.run,
             "resources": services.resources.run,

@@ -4,6 +4,7 @@
     synced        how far it was synced (sync_mark.py)
     closed        shows that a local ledger's node has ended cleanly (clean_end.py)
     rejoin        shows that a database was lost or set aside here (`must_rejoin`); never deleted
+    unchecked     shows that index trees from a snapshot await their check (node/upkeep/scrub_adopted.py)
     checkpoint/   a copy of it that followers fetch (hard links)
     backup/       a copy of it that a client fetches (hard links)
     received/     the part of another node's copy that was received
@@ -52,6 +53,7 @@ STORE = "store"
 SYNCED = "synced"
 CLOSED = "closed"
 REJOIN = "rejoin"
+UNCHECKED = "unchecked"
 CHECKPOINT = "checkpoint"
 BACKUP = "backup"
 RECEIVED = "received"

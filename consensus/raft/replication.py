@@ -414,7 +414,14 @@ class Replication:
         if not progress.match_index and progress.stream is None and progress.installing is None:
             # The place is not known yet. The former leader may have kept the log for this follower.
             return self._state.pinned_index if now - progress.added_at < limits.SNAPSHOT_ABANDONED_S else None
-        if now - progress.advanced_at >= limits.CATCH_UP_STALLED_S:
+        stalled_s, stream = limits.CATCH_UP_STALLED_S, progress.stream
+        if (
+            stream
+            and progress.installing is None
+            and stream.acknowledged == self.snapshot_size(stream.digest)
+        ):
+            stalled_s += stream.acknowledged / limits.SNAPSHOT_CHECKED_BYTES_S_MIN
+        if now - progress.advanced_at >= stalled_s:
             return None
         if progress.installing is not None:
             return progress.installing.index  # It is silent while it opens the new store.

@@ -18,7 +18,6 @@ from storage.check.fsck import check_ledger, check_store
 from storage.check.fsck_indexes import check_indexes
 from storage.check.fsck_journal import CheckedJournal, JournalCheck, check_genesis
 from storage.check.fsck_records import check_sent_records
-from storage.check.fsck_trees import check_trees
 from storage.engine import Engine
 from storage.erased_ranges import under
 from storage.journal.blocks import decode_leaf
@@ -36,11 +35,6 @@ def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
     Ledger numbers must stay unique: two ledgers with one number would share, and delete, each other's rows.
     """
     check_store(received, Refusal(), no_progress, unchecked=ledgers)
-
-
-def check_index_roots(received: Engine, found: LedgerState, progress: Progress) -> None:
-    """Recompute and check the roots of provable indexes. Raises as `check_whole`, which includes this."""
-    check_trees(received, Refusal(), progress, found.name, found.row, list(found.tables.values()))
 
 
 def check_whole(received: Engine, found: LedgerState, progress: Progress) -> int:

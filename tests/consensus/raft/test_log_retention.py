@@ -89,6 +89,16 @@ def test_a_slow_installation_keeps_its_place_until_it_stalls(sending):
     assert sending.state.log.first_index > index
 
 
+def test_a_larger_snapshot_may_take_longer_to_hash(sending, monkeypatch):
+    monkeypatch.setattr(limits, "SNAPSHOT_CHECKED_BYTES_S_MIN", len(CONTENT) / 1_000)
+    index = sending.source.index
+    sending.write(FAR_TOO_MANY)
+    for elapsed_s in range(45, 1_800, 45):
+        sending.core.receive("n2", SnapshotResponse(sending.state.term, sending.digest, True, len(CONTENT)))
+        pass_time(sending, 45)
+        assert (sending.state.log.first_index <= index) == (elapsed_s < limits.CATCH_UP_STALLED_S + 1_000)
+
+
 def begin_again(leader):
     """n2 has restarted, and has no byte of the snapshot."""
     leader.core.receive("n2", SnapshotResponse(leader.state.term, leader.digest, False, 0))
