@@ -6,7 +6,7 @@ import asyncio
 import hashlib
 import logging
 import secrets
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing
 from datetime import UTC, datetime
 
@@ -23,6 +23,7 @@ from stele.backup.repository import (
     Repository,
     RepositoryFailed,
     file_path,
+    files_of,
     id_at,
     is_database_file,
 )
@@ -73,12 +74,15 @@ class Copying:
         *,
         recipients: Recipients | None = None,
         reuse_days: float | None = None,
+        recent: Sequence[Backup] = (),
     ) -> None:
         """Prepare to copy a node's database files into a backup repository.
 
         `client` must use one node only, because each node has its own database. Files that were stored more
-        than `reuse_days` ago are copied again.
+        than `reuse_days` ago are copied again. A file that differs from its copy in a `recent` backup is
+        refused.
         """
+        self._recent = recent
         self._reuse_days = reuse_days
         self._client = client
         self._repository = repository
@@ -89,6 +93,7 @@ class Copying:
         self._known: dict[Key, BackupFile] = {}
         self._hashes: dict[str, str] = {}
         """The plaintext hashes of earlier backups' files, by the path that an unencrypted file has."""
+        self._looked_up: set[str] = set()
         self._copied_files = 0
         self.copied_size_bytes = 0
 
@@ -114,8 +119,7 @@ class Copying:
     async def _run(self, earlier: Backup | None) -> Backup:
         self._hashes = {
             file_path(each.database, file.name, file.modified_us): file.sha256
-            for each in self._repository.backups()
-            for file in each.files
+            for each, file in files_of(filter(None, [*self._recent, earlier]))
         }
         if earlier is not None and earlier.recipients == self._recipients.names:
             self._database = earlier.database
@@ -143,6 +147,11 @@ class Copying:
                 raise ServerFailed(f"{head.node} sent an invalid file name: {path!r}")
         if head.database != self._database:
             self._database, self._known = head.database, {}
+        if not self._recipients:  # An encrypted file has a new path, so it replaces none.
+            sent = {file_path(head.database, each.name, each.modified_us) for each in head.files if each.sent}
+            unknown = sent - self._hashes.keys() - self._looked_up
+            self._hashes |= await asyncio.to_thread(self._repository.stored_hashes, head.database, unknown)
+            self._looked_up |= unknown
         total = self.copied_size_bytes + sum(each.size_bytes for each in head.files if each.sent)
         files = []
         for each in head.files:

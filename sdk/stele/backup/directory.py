@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -57,6 +57,16 @@ def list_files(root: Path, folder: str) -> Iterator[StoredFile]:
                     found = os.lstat(name, dir_fd=descriptor)
                     if stat.S_ISREG(found.st_mode):
                         yield StoredFile(Path(folder, parent, name).as_posix(), found.st_size, found.st_mtime)
+
+
+def find_files(root: Path, folder: str, paths: Iterable[str]) -> Iterator[StoredFile]:
+    """The regular files among `paths`, which all lie directly in `folder`."""
+    with suppress(FileNotFoundError), open_folder(root, folder) as descriptor:
+        for path in paths:
+            with suppress(FileNotFoundError):
+                found = os.lstat(path.rpartition("/")[2], dir_fd=descriptor)
+                if stat.S_ISREG(found.st_mode):
+                    yield StoredFile(path, found.st_size, found.st_mtime)
 
 
 def delete_file(root: Path, path: str) -> None:

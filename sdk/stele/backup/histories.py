@@ -112,16 +112,25 @@ def record_divergence(repository: Repository, kept: list[History], lineages: Map
 
 
 def compared(
-    lineage: Lineage, client: BlockingClient, earlier: list[Backup], repository: Repository
+    lineage: Lineage,
+    client: BlockingClient,
+    earlier: list[Backup],
+    repository: Repository,
+    lineages: Mapping[str, Lineage] | None = None,
 ) -> Lineage:
     """Return a new backup's `lineage` metadata with the journals' ends and the diverged backups filled in.
 
     Earlier backups have diverged if the cluster's journals do not extend theirs, as after a restore.
     """
-    lineages, diverged = repository.lineages(), []
+    if lineages is None:
+        lineages = repository.lineages()
+    # The next backup reads only this lineage, so it inherits the divergences that cannot be checked now.
+    inherited = {backup_id for each in lineages.values() for backup_id in each.diverged_from}
+    diverged = sorted(inherited.intersection(repository.unreadable))
     for history in histories_of(earlier, lineages):
         known = [each.id for each in history if lineages.get(each.id, _UNKNOWN).journals]
-        if known and not client.compare_journals(lineages[known[-1]].journals).continues:
+        is_inherited = history[-1].id in inherited and history[-1].id not in known
+        if is_inherited or (known and not client.compare_journals(lineages[known[-1]].journals).continues):
             diverged.append(history[-1].id)
     journals = tuple(client.compare_journals().journals)
     return msgspec.structs.replace(lineage, diverged_from=tuple(diverged), journals=journals)

@@ -6,14 +6,15 @@ import hashlib
 import logging
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from functools import partial
-from itertools import combinations
+from itertools import chain, combinations
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, BinaryIO, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, BinaryIO, NamedTuple
 
 import msgspec
 import obstore
@@ -21,7 +22,7 @@ from msgspec import UNSET, Meta, UnsetType
 from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError
 from obstore.store import GCSStore, LocalStore, ObjectStore
 
-from stele.backup.directory import StoredFile, delete_file, list_files, open_folder, replace_file
+from stele.backup.directory import StoredFile, delete_file, find_files, list_files, open_folder, replace_file
 from stele.common.drafts import is_draft
 from stele.common.local_paths import path_unless_url
 from stele.common.object_store import (
@@ -52,6 +53,10 @@ _FILES = "files"
 _LINEAGE = "lineage"
 _REQUESTS_MAX = 16
 """The number of small requests that an object store gets at the same time."""
+_FILE_LISTS_MAX = 8
+"""The number of manifests whose lists of files stay in memory."""
+_HEAD_SIZE_BYTES = 4096
+"""The start of a manifest, which normally has all members before `files`."""
 ORPHANED_AFTER = timedelta(days=1)
 
 _ID = "[0-9]{8}T[0-9]{6}[.][0-9]{3}Z"
@@ -76,6 +81,10 @@ class RepositoryFailed(Exception):
 
 class RepositoryUnreachable(RepositoryFailed):
     """The object store does not answer."""
+
+
+class BackupGone(RepositoryFailed):
+    """A backup was deleted after it was listed."""
 
 
 class BackupInvalid(Exception):
@@ -107,6 +116,34 @@ class BackupFile(msgspec.Struct, frozen=True):
     def stored(self) -> BackupFile | Ciphertext:
         """The record with the size and hash of the stored bytes: the ciphertext if encrypted, else `self`."""
         return self.encrypted or self
+
+
+@dataclass(frozen=True)
+class _FilesOnDemand(Sequence[BackupFile]):
+    """A backup's files, which are read from its manifest when needed. Raises RepositoryFailed."""
+
+    load: Callable[[], Sequence[BackupFile]] = field(compare=False)
+    digest: bytes
+    size_bytes: int
+
+    def __len__(self) -> int:
+        return len(self.load())
+
+    def __getitem__(self, place: int | slice) -> Any:
+        return self.load()[place]
+
+    def __iter__(self) -> Iterator[BackupFile]:
+        return iter(self.load())
+
+
+class Manifest(NamedTuple):
+    """What a listing shows of a manifest. `modified_s` is seconds since the epoch."""
+
+    id: str
+    is_encrypted: bool
+    path: str
+    size_bytes: int
+    modified_s: float
 
 
 class Origin(NamedTuple):
@@ -143,7 +180,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     database: Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}$")]
     applied_index: int
     encrypted_for: tuple[str, ...] | UnsetType = UNSET
-    files: list[BackupFile]
+    files: Sequence[BackupFile]
     sha256: str = ""
 
     @property
@@ -160,6 +197,8 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
 
     @property
     def size_bytes(self) -> int:
+        if isinstance(self.files, _FilesOnDemand):
+            return self.files.size_bytes
         return sum(each.size_bytes for each in self.files)
 
     def path_of(self, file: BackupFile) -> str:
@@ -181,6 +220,13 @@ class Lineage(msgspec.Struct, frozen=True):
     concurrent: tuple[str, ...] = ()
     diverged_from: tuple[str, ...] = ()
     journals: tuple[JournalEnd, ...] = ()
+
+
+def files_of(backups: Iterable[Backup]) -> Iterator[tuple[Backup, BackupFile]]:
+    """Yield each file with its backup. Skips backups that were pruned since they were listed."""
+    for backup in backups:
+        with suppress(BackupGone):
+            yield from ((backup, file) for file in backup.files)
 
 
 def generation(recoveries: Sequence[str]) -> tuple[int, int]:
@@ -288,10 +334,12 @@ class Repository:
         """`place`: a directory, or a URL such as s3://bucket/folder. `create` makes a missing directory."""
         self.place = place
         self.unreadable: dict[str, str] = {}
-        """The backups whose manifest `backups` could not decode, and why, by id."""
+        """The backups whose manifest could not be decoded, and why, by id."""
         self.archived: set[str] = set()
         """Ids of the backups whose manifest is unreadable only because it is in an archive storage tier."""
         self._unreadable_paths: list[str] = []
+        self._file_lists: dict[str, Sequence[BackupFile]] = {}
+        """By the path of the manifest, with the most recently used last."""
         if not place or place.startswith("memory:"):
             raise RepositoryFailed(
                 f"{place!r} is not a valid backup location: give a directory, or s3://bucket/folder"
@@ -310,15 +358,37 @@ class Repository:
         # A file:// URL is a directory, too.
         self._root = Path(self.store.prefix or "/") if isinstance(self.store, LocalStore) else None
 
-    def _list(self, folder: str) -> list[StoredFile]:
+    def _list(self, folder: str) -> Iterator[StoredFile]:
         """The files below a folder, except links. Raises BaseError and OSError."""
         if self._root:
-            return list(list_files(self._root, folder))
-        return [
+            return list_files(self._root, folder)
+        return (
             StoredFile(each["path"], each["size"], each["last_modified"].timestamp())
             for page in obstore.list(self.store, folder)
             for each in page
-        ]
+        )
+
+    def _find(self, database: str, paths: Set[str]) -> list[StoredFile]:
+        """Look up files of a database. A listing would also go through the files of all earlier backups."""
+
+        def find(path: str) -> StoredFile | None:
+            try:
+                found = obstore.head(self.store, path)
+            except FileNotFoundError:
+                return None
+            return StoredFile(path, found["size"], found["last_modified"].timestamp())
+
+        folder = f"{_FILES}/{database}"
+        try:
+            if self._root:
+                return list(find_files(self._root, folder, paths))
+            try:
+                with ThreadPoolExecutor(_REQUESTS_MAX) as threads:
+                    return list(filter(None, threads.map(find, paths)))
+            except PermissionDeniedError:  # A backup job may be allowed to read only manifests.
+                return [each for each in self._list(folder) if each.path in paths]
+        except (BaseError, OSError) as error:
+            raise self.failure(error) from error
 
     def _delete(self, paths: list[str]) -> None:
         """Delete files without following links. Raises BaseError and OSError."""
@@ -356,50 +426,113 @@ class Repository:
         kind = RepositoryUnreachable if is_unreachable else RepositoryFailed
         return kind(": ".join(filter(None, (self.place, path, text))))
 
-    def backups(self) -> list[Backup]:
-        """All readable backups, sorted by cluster, and then with the most complete backup last."""
-        found, unreadable, unreadable_paths, archived = [], {}, [], set()
+    def _list_manifests(self) -> list[Manifest]:
         try:
-            paths = [each["path"] for page in obstore.list(self.store, _BACKUPS) for each in page]
             # Other files, such as .DS_Store, come from programs that showed or copied the folder.
-            for manifest in filter(None, map(_is_manifest, sorted(paths))):
-                try:
-                    content = bytes(obstore.get(self.store, manifest[0]).bytes())
-                except FileNotFoundError:  # It was pruned since it was listed.
-                    continue
-                except BaseError as error:
-                    if not is_archived(error):
-                        raise
-                    # The manifest is not damaged, so `remove_unreadable` must leave it.
-                    unreadable[manifest[1]] = str(self.failure(error, manifest[0]))
-                    archived.add(manifest[1])
-                    continue
-                if content == _NOTICE:
-                    continue
-                try:
-                    found.append(_decode(content, manifest[0]))
-                except (msgspec.MsgspecError, ValueError) as error:
-                    unreadable[manifest[1]] = f"{self.place}: {manifest[0]} is not a backup manifest: {error}"
-                    unreadable_paths.append(manifest[0])
+            return sorted(
+                Manifest(name[1], bool(name[2]), name[0], each["size"], each["last_modified"].timestamp())
+                for page in obstore.list(self.store, _BACKUPS)
+                for each in page
+                if (name := _is_manifest(each["path"]))
+            )
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        self.unreadable, self._unreadable_paths, self.archived = unreadable, unreadable_paths, archived
-        return sorted(found, key=_by_content)
 
-    def _all_backups(self) -> list[Backup]:
-        """All backups. Raises RepositoryFailed if one is unreadable, because it may need any file."""
-        found = self.backups()
+    def manifests(self) -> dict[str, Manifest]:
+        """List the manifests by id, oldest first, without reading them."""
+        return {each.id: each for each in self._list_manifests() if each.size_bytes != len(_NOTICE)}
+
+    def _load(self, manifest: Manifest) -> Backup | None:
+        """Read a manifest. Returns None if it is gone, is a placeholder, or was added to `unreadable`."""
+        try:
+            content = bytes(obstore.get(self.store, manifest.path).bytes())
+        except FileNotFoundError:  # It was pruned since it was listed.
+            return None
+        except (BaseError, OSError) as error:
+            if not is_archived(error):
+                raise self.failure(error) from error
+            # The manifest is not damaged, so `remove_unreadable` must leave it.
+            self.unreadable[manifest.id] = str(self.failure(error, manifest.path))
+            self.archived.add(manifest.id)
+            return None
+        try:
+            return None if content == _NOTICE else _decode(content, manifest.path)
+        except (msgspec.MsgspecError, ValueError) as error:
+            self.unreadable[manifest.id] = f"{self.place}: {manifest.path} is not a backup manifest: {error}"
+            self._unreadable_paths.append(manifest.path)
+            return None
+
+    def head(self, manifest: Manifest) -> Backup | None:
+        """The unverified start of a manifest, without files. None if only a full read can tell."""
+        try:
+            start = obstore.get(self.store, manifest.path, options={"range": (0, _HEAD_SIZE_BYTES)}).bytes()
+            return msgspec.json.decode(bytes(start).partition(b'"files":')[0] + b'"files":[]}', type=Backup)
+        except (BaseError, OSError, msgspec.MsgspecError, ValueError):
+            return None
+
+    def outline(self, manifest: Manifest) -> Backup | None:
+        """Read a backup whose `files` do not stay in memory. Returns None if it is gone or unreadable."""
+        backup = self._load(manifest)
+        if backup is None:
+            return None
+        self._cache(manifest, backup.files)
+        digest = hashlib.sha256(msgspec.json.encode(backup.files)).digest()
+        files = _FilesOnDemand(partial(self._files, manifest), digest, backup.size_bytes)
+        return msgspec.structs.replace(backup, files=files)
+
+    def _files(self, manifest: Manifest) -> Sequence[BackupFile]:
+        files = self._file_lists.pop(manifest.path, None)
+        if files is None:
+            backup = self._load(manifest)
+            if backup is None:
+                if manifest.id in self.unreadable:
+                    raise RepositoryFailed(self.unreadable[manifest.id])
+                raise BackupGone(f"{self.place}: the backup {manifest.id} was pruned while this command ran")
+            files = backup.files
+        self._cache(manifest, files)
+        return files
+
+    def _cache(self, manifest: Manifest, files: Sequence[BackupFile]) -> None:
+        self._file_lists[manifest.path] = files
+        if len(self._file_lists) > _FILE_LISTS_MAX:
+            del self._file_lists[next(iter(self._file_lists))]
+
+    def _each(self, read: Callable[[Manifest], Backup | None]) -> Iterator[Backup]:
+        """Read all manifests, one at a time, and renew `unreadable`."""
+        self.unreadable, self._unreadable_paths, self.archived = {}, [], set()
+        return filter(None, map(read, self._list_manifests()))
+
+    def outlines(self) -> list[Backup]:
+        """All readable backups, sorted by cluster, and then with the most complete backup last.
+
+        Their `files` are read on demand, which raises BackupGone after a prune.
+        """
+        return sorted(self._each(self.outline), key=_by_content)
+
+    def backups(self) -> list[Backup]:
+        """Like `outlines`, but with all lists of files in memory."""
+        return sorted(self._each(self._load), key=_by_content)
+
+    def stored_hashes(self, database: str, paths: Set[str]) -> dict[str, str]:
+        """The hashes that backups expect of these files. Reads manifests only if such a file is stored."""
+        if not self._find(database, paths):
+            return {}
+        files = files_of(self._each(self._load))
+        return {path: file.sha256 for backup, file in files if (path := backup.path_of(file)) in paths}
+
+    def _all_backups(self) -> Iterator[Backup]:
+        """Yield all backups, then raise RepositoryFailed if one is unreadable: it may need any file."""
+        yield from self._each(self._load)
         if self.unreadable:
             raise RepositoryFailed(
                 f"nothing was deleted, because the files of {', '.join(self.unreadable)} are unknown: "
                 "retrieve its manifest, or copy it from elsewhere. If it is damaged, and a later backup has "
                 "its writes, delete it: stele backup prune --delete-unreadable"
             )
-        return found
 
     def remove_unreadable(self) -> None:
         """Delete the manifests that cannot be decoded. Their files are then orphans."""
-        self.backups()
+        self.outlines()
         try:
             self._delete(self._unreadable_paths)
         except (BaseError, OSError) as error:
@@ -410,7 +543,10 @@ class Repository:
 
         Raises BackupInvalid if its manifest is unreadable; for None, also if a newer backup's manifest is.
         """
-        backups = self.backups()
+        return self.choose(self.outlines(), backup_id)
+
+    def choose(self, backups: list[Backup], backup_id: str | None) -> Backup:
+        """Like `get`, among the result of `outlines`."""
         wanted = backup_id or max([*self.unreadable, *(each.id for each in backups[-1:])], default="")
         if wanted in self.unreadable:
             kind = BackupArchived if wanted in self.archived else BackupInvalid
@@ -430,29 +566,35 @@ class Repository:
                     f"{backups[-1].id} is of a recovered cluster, but the former cluster has made "
                     f"{latest.id} since, as after a rehearsal: choose one with --backup"
                 )
-            return backups[-1]
-        for each in backups:
+            backup_id = backups[-1].id
+        for each in reversed(backups):
             if each.id == backup_id:
-                return each
+                return msgspec.structs.replace(each, files=list(each.files))
         raise RepositoryFailed(f"{self.place} holds no backup {backup_id!r}: see stele backup list")
 
     def lineages(self) -> dict[str, Lineage]:
         """Map each backup's id to its ancestry: which earlier backups it continues. Skips unreadable ones."""
-        found = {}
+        return {each: found for each in self.lineage_ids() if (found := self.lineage(each))}
+
+    def lineage_ids(self) -> list[str]:
+        """The ids of the backups that have a lineage."""
         try:
-            for name in filter(None, (_is_lineage(each.path) for each in self._list(_LINEAGE))):
-                try:
-                    content = bytes(obstore.get(self.store, name[0]).bytes())
-                    found[name[1]] = msgspec.json.decode(content, type=Lineage)
-                except FileNotFoundError:  # It was pruned since it was listed.
-                    continue
-                except (msgspec.MsgspecError, ValueError, BaseError) as error:
-                    if isinstance(error, BaseError) and not is_archived(error):
-                        raise
-                    _logger.warning("ignoring %s", self.failure(error, name[0]))
+            return [name[1] for each in self._list(_LINEAGE) if (name := _is_lineage(each.path))]
         except (BaseError, OSError) as error:
             raise self.failure(error) from error
-        return found
+
+    def lineage(self, backup_id: str) -> Lineage | None:
+        """A backup's lineage; None if it is missing or unreadable."""
+        path = f"{_LINEAGE}/{backup_id}.json"
+        try:
+            return msgspec.json.decode(bytes(obstore.get(self.store, path).bytes()), type=Lineage)
+        except FileNotFoundError:
+            return None
+        except (msgspec.MsgspecError, ValueError, BaseError, OSError) as error:
+            if isinstance(error, (BaseError, OSError)) and not is_archived(error):
+                raise self.failure(error) from error
+            _logger.warning("ignoring %s", self.failure(error, path))
+            return None
 
     def set_lineage(self, backup: Backup, lineage: Lineage) -> None:
         path = f"{_LINEAGE}/{backup.id}.json"
@@ -464,22 +606,17 @@ class Repository:
         if self._is_local:
             os.sync()
 
-    def _present(self, backups: Sequence[Backup]) -> dict[str, StoredFile]:
-        """The files of these backups that exist with the right size, by path."""
-        wanted = {(each.path_of(file), file.stored.size_bytes) for each in backups for file in each.files}
-        folders = {f"{_FILES}/{each.database}" for each in backups}
-        try:
-            listed = [file for folder in folders for file in self._list(folder)]
-        except (BaseError, OSError) as error:
-            raise self.failure(error) from error
-        return {each.path: each for each in listed if (each.path, each.size_bytes) in wanted}
+    def _present(self, backup: Backup) -> dict[str, StoredFile]:
+        """The files of a backup that exist with the right size, by path."""
+        sizes = {backup.path_of(each): each.stored.size_bytes for each in backup.files}
+        found = self._find(backup.database, sizes.keys())
+        return {each.path: each for each in found if each.size_bytes == sizes[each.path]}
 
-    def _available(self, backups: Sequence[Backup]) -> dict[str, StoredFile]:
-        """The backups' files that exist and can be read now, by path.
+    def _available(self, present: dict[str, StoredFile]) -> dict[str, StoredFile]:
+        """The files among `present` that can be read now, by path.
 
-        Each object is probed, because a listing does not show whether it is in archive storage.
+        Each object is probed, because its metadata does not show whether it is in archive storage.
         """
-        present = self._present(backups)
         if self._root:
             return present
         try:
@@ -507,27 +644,39 @@ class Repository:
         now_s = datetime.now(UTC).timestamp()
         paths = {
             path
-            for path, file in self._available([backup]).items()
+            for path, file in self._available(self._present(backup)).items()
             if age_days_max is None or (now_s - file.modified_s) / 86_400 < age_days_max
         }
         return [each for each in backup.files if backup.path_of(each) in paths]
 
     def incomplete(self, backups: Sequence[Backup]) -> set[str]:
         """The ids of the backups with a file that is missing, archived or of the wrong size."""
-        found = self._available(backups)
-        return {each.id for each in backups if any(each.path_of(file) not in found for file in each.files)}
+        folders = {f"{_FILES}/{each.database}" for each in backups}
+        try:
+            listed = {file.path: file for folder in folders for file in self._list(folder)}
+        except (BaseError, OSError) as error:
+            raise self.failure(error) from error
+        sizes = {path: file.size_bytes for path, file in self._available(listed).items()}
+
+        def is_complete(backup: Backup) -> bool:
+            try:
+                return all(sizes.get(backup.path_of(each)) == each.stored.size_bytes for each in backup.files)
+            except BackupGone:
+                return False
+
+        return {each.id for each in backups if not is_complete(each)}
 
     def has_files(self, backup: Backup) -> bool:
         """Whether all files of the backup exist with the right size."""
-        return len(self._present([backup])) == len(backup.files)
+        return len(self._present(backup)) == len(backup.files)
 
     def complete(self, backup: Backup) -> Backup:
         """Write the backup's manifest, after all its files.
 
         Its id is made later than all others, even if the clock is wrong.
         """
-        others = self.backups()
-        newest = max([*(each.id for each in others), *self.unreadable], default="")
+        others = self.manifests()
+        newest = max(others, default="")
         if backup.id <= newest:
             backup = msgspec.structs.replace(backup, id=id_at(_time_of(newest) + timedelta(milliseconds=1)))
         backup = backup.with_hash()
@@ -540,7 +689,7 @@ class Repository:
             if self._root:
                 with suppress(FileNotFoundError), open_folder(self._root, _BACKUPS):
                     pass  # This refuses a link, which obstore would follow.
-            if backup.recipients and not all(each.recipients for each in others):
+            if backup.recipients and not all(each.is_encrypted for each in others.values()):
                 self._create(_manifest_path(backup.id, is_encrypted=False), _NOTICE)
             self._create(path, manifest)
             if self._is_local:
@@ -615,7 +764,7 @@ class Repository:
             return False
         backups = (backup, *others)
         # A file can be older than every manifest that names it.
-        files = {each.path_of(file) for each in backups for file in each.files}
+        files = {each.path_of(file) for each, file in files_of(backups)}
         paths = [*(each.manifest_path for each in backups), *files]
         try:
             with ThreadPoolExecutor(_REQUESTS_MAX) as threads:
@@ -638,13 +787,13 @@ class Repository:
             if backup.id not in ids
             for file in backup.files
         }
-        files = {backup.path_of(file) for backup in removed for file in backup.files} - kept
+        files = {backup.path_of(file) for backup, file in files_of(removed)} - kept
         try:
             # Manifests first, so that every listed backup is complete.
             self._delete_manifests(ids)
             self._delete(sorted(filter(is_database_file, files)))  # A forged manifest may name others.
             # Its last check of the files may have been just before.
-            for backup in self.backups():
+            for backup in self._each(self._load):
                 if any(backup.path_of(each) in files for each in backup.files):
                     self._delete_manifests([backup.id])
                     raise RepositoryFailed(
@@ -663,13 +812,15 @@ class Repository:
         try:
             # Listed before the manifests, because a lineage is written after its manifest.
             lineages = [_is_lineage(each.path) for each in self._list(_LINEAGE)]
-            backups = self._all_backups()
-            ids = {each.id for each in backups}
+            ids: set[str] = set()
+            named: set[str] = set()
+            for backup in self._all_backups():
+                ids.add(backup.id)
+                named.update(map(backup.path_of, backup.files))
             self._delete([name[0] for name in lineages if name and name[1] not in ids])
-            named = {backup.path_of(file) for backup in backups for file in backup.files}
             found = [
                 each
-                for each in self._list(_FILES) + self._list(_BACKUPS)
+                for each in chain(self._list(_FILES), self._list(_BACKUPS))
                 if each.path not in named
                 and (is_database_file(each.path) or _is_staged(each.path) or is_draft(Path(each.path).name))
             ]

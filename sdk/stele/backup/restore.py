@@ -12,7 +12,7 @@ from pathlib import Path
 
 from stele.backup.directory import new_file, open_folder
 from stele.backup.mark import RESTORE_MARK
-from stele.backup.repository import Backup, BackupArchived, BackupFile, BackupInvalid, Repository
+from stele.backup.repository import Backup, BackupArchived, BackupFile, BackupInvalid, Repository, files_of
 from stele.common.files import owned_by_other
 from stele.common.local_paths import local_path
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded
@@ -37,10 +37,13 @@ class SharedFiles:
 
     def __init__(self, repository: Repository, backups: Iterable[Backup]) -> None:
         self._repository = repository
-        self._users: dict[tuple[str, BackupFile], list[Backup]] = {}
-        for backup in backups:
-            for file in backup.files:
-                self._users.setdefault((backup.path_of(file), file), []).append(backup)
+        self._backups = list(backups)
+        self._users: dict[tuple[str, BackupFile], int] = {}
+        """For each database and file, a bit mask of the places in `_backups` that need the file."""
+        for place, backup in enumerate(self._backups):
+            for _, file in files_of([backup]):
+                key = backup.database, file
+                self._users[key] = self._users.get(key, 0) | 1 << place
         self.size_bytes = sum(file.stored.size_bytes for _, file in self._users)
         self.damaged: set[str] = set()
         """Ids of the backups found to have a missing or changed file. Files in cold storage do not count."""
@@ -53,12 +56,12 @@ class SharedFiles:
         """
         for (_, file), users in self._users.items():
             try:
-                for piece in self._repository.read(users[0], file):
+                for piece in self._repository.read(self._backups[users.bit_length() - 1], file):
                     progress(len(piece))
             except BackupInvalid as error:
                 # Some may have been pruned since the start, with the file.
-                present = {each.id for each in self._repository.backups()}
-                needed_by = present.intersection(each.id for each in users)
+                needed_by = {each.id for place, each in enumerate(self._backups) if users >> place & 1}
+                needed_by.intersection_update(self._repository.manifests())
                 if not isinstance(error, BackupArchived):
                     self.damaged |= needed_by
                 if needed_by:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from collections.abc import Callable, Iterator, Set
+from collections.abc import Callable, Iterator, Mapping, Set
 from contextlib import contextmanager
-from functools import partial
+from datetime import UTC, datetime
+from functools import partial, reduce
 from pathlib import Path
 from typing import Annotated
 
@@ -17,6 +18,7 @@ from cyclopts.validators import Number
 from obstore.exceptions import PermissionDeniedError
 
 from stele.backup.create import Copying
+from stele.backup.earlier import EarlierBackups
 from stele.backup.histories import History, compared, histories_of, record_divergence, to_keep
 from stele.backup.repository import (
     Backup,
@@ -28,6 +30,7 @@ from stele.backup.repository import (
     RepositoryFailed,
     RepositoryUnreachable,
     by_origin,
+    generation,
     id_at,
     mixed,
     with_less,
@@ -132,7 +135,9 @@ def create(
     advertised = status.members
     status = asyncio.run(with_reachable_addresses(session, status))
     with _private_files(), _opened(place, create=True) as repository:
-        backups = repository.backups()
+        recovered = [id_at(datetime.fromtimestamp(generation([each])[0], UTC)) for each in recoveries]
+        earlier = EarlierBackups(repository, [*restores, *recovered])
+        backups = earlier.backups
         own = Origin(status.cluster, cluster_id)
         others = [str(each) for each in by_origin(backups) if not each.may_be(own)]
         if others:
@@ -140,16 +145,15 @@ def create(
                 f"{place} holds backups of another cluster, {', '.join(others)}, and this is {own}: give "
                 "each cluster a place of its own, such as another folder"
             )
-        if not (recipients or plain) and any(each.recipients for each in backups):
+        if not (recipients or plain) and earlier.has_encrypted:
             raise UsageError(
                 f"{place} holds encrypted backups, and this one would be readable: give --recipient, set "
                 f"{_RECIPIENTS_VARIABLE}, or confirm with --plain"
             )
-        candidates = [_member(status, node)] if node else _candidates(status, backups)
+        candidates = [_member(status, node)] if node else _candidates(status, earlier, recipients)
         # If one advertised address is unreachable from here, the others probably are, too.
         *preferred, last = sorted(candidates, key=lambda each: each in advertised)
-        reusable = [] if whole else [each for each in backups if each.recipients == recipients.names]
-        copy = partial(_copy, session, repository, recipients, reusable, reuse_days)
+        copy = partial(_copy, session, repository, recipients, earlier, reuse_days, whole=whole)
         for member in preferred:
             try:
                 backup, copied_size_bytes = asyncio.run(copy(member))
@@ -164,13 +168,14 @@ def create(
         backup = repository.complete(
             msgspec.structs.replace(backup, cluster_id=cluster_id, recoveries=recoveries)
         )
-        present = repository.backups()
-        concurrent = {each.id for each in present} - {each.id for each in [*backups, backup]}
-        _record_lineage(session, repository, backup, backups, Lineage(restores, tuple(sorted(concurrent))))
+        added = [each for each in repository.manifests().values() if each.id not in earlier.manifests]
+        concurrent = tuple(each.id for each in added if each.id != backup.id)
+        _record_lineage(session, repository, backup, earlier, Lineage(restores, concurrent))
         asyncio.run(_report_stored(session, member))
         _point_out_less([*backups, backup], backup)
-        _point_out_histories(repository, present)
-        _point_out_plain(place, [*backups, backup])
+        present = [*backups, *filter(None, map(repository.outline, added))]
+        _point_out_histories(repository, present, partial(earlier.lineages, present))
+        _point_out_plain(place, [each.is_encrypted for each in [*earlier.manifests.values(), *added]])
     session.printer().item({**_shown(backup), "copied_size_bytes": copied_size_bytes})
 
 
@@ -184,7 +189,7 @@ async def _report_stored(session: Session, member: MemberStatus) -> None:
 
 
 def _record_lineage(
-    session: Session, repository: Repository, backup: Backup, earlier: list[Backup], lineage: Lineage
+    session: Session, repository: Repository, backup: Backup, earlier: EarlierBackups, lineage: Lineage
 ) -> None:
     """Store how a backup relates to earlier ones, so that pruning can detect divergence.
 
@@ -193,7 +198,9 @@ def _record_lineage(
     warning = "warning: prune may not notice if this backup lacks writes of earlier backups"
     try:
         with session.open() as client:
-            lineage = compared(lineage, client, earlier, repository)
+            lineage = compared(
+                lineage, client, earlier.backups, repository, earlier.lineages(earlier.backups)
+            )
     except (SteleError, RepositoryFailed) as error:
         complain(f"{warning}: {error}")
     try:
@@ -215,10 +222,10 @@ def _recipients(given: tuple[str, ...], *, plain: bool) -> Recipients:
     return found
 
 
-def _point_out_plain(place: str, backups: list[Backup]) -> None:
+def _point_out_plain(place: str, are_encrypted: list[bool]) -> None:
     """Warn of plain backups among encrypted ones."""
-    count = sum(not each.recipients for each in backups)
-    if 0 < count < len(backups):
+    count = are_encrypted.count(False)
+    if 0 < count < len(are_encrypted):
         complain(
             f"warning: {place} also holds {plural(count, 'backup')} without encryption: see stele backup "
             "list, and stele backup prune"
@@ -258,12 +265,14 @@ async def _copy(
     session: Session,
     repository: Repository,
     recipients: Recipients,
-    backups: list[Backup],
+    earlier: EarlierBackups,
     reuse_days: float | None,
     member: MemberStatus,
+    *,
+    whole: bool,
 ) -> tuple[Backup, int]:
     """Back up one node; also returns the bytes copied."""
-    earlier = next((each for each in reversed(backups) if each.node == member.id), None)
+    newest = earlier.newest([member.id], recipients.names)
     with progress_bar(f"Copying the database of {member.id}", "bytes") as bar:
         async with session.open_one(member.http) as client:
             copying = Copying(
@@ -272,8 +281,9 @@ async def _copy(
                 lambda done, _: bar.update(done),
                 recipients=recipients,
                 reuse_days=reuse_days,
+                recent=[each for each in [*earlier.backups, newest] if each and each.node == member.id],
             )
-            return await copying.run(earlier), copying.copied_size_bytes
+            return await copying.run(None if whole else newest), copying.copied_size_bytes
 
 
 def _member(status: ClusterStatus, node: str) -> MemberStatus:
@@ -283,15 +293,14 @@ def _member(status: ClusterStatus, node: str) -> MemberStatus:
     return found
 
 
-def _candidates(status: ClusterStatus, backups: list[Backup]) -> list[MemberStatus]:
-    """The healthy voters in the order to try them: followers first, those with a newer backup first."""
+def _candidates(status: ClusterStatus, earlier: EarlierBackups, recipients: Recipients) -> list[MemberStatus]:
+    """The healthy voters in the order to try them: followers first, led by the last one backed up."""
     healthy = [each for each in status.members if each.healthy and each.voter]
     if not healthy:
         raise UsageError("no member of the cluster is healthy; name one with --node")
-    newest = {each.node: place for place, each in enumerate(backups)}
-    return sorted(
-        healthy, key=lambda each: (each.id == status.leader, -newest.get(each.id, -1), each.lag or 0)
-    )
+    newest = earlier.newest({each.id for each in healthy if each.id != status.leader}, recipients.names)
+    last = newest.node if newest else None
+    return sorted(healthy, key=lambda each: (each.id == status.leader, each.id != last, each.lag or 0))
 
 
 def _shown(backup: Backup) -> dict[str, object]:
@@ -310,7 +319,7 @@ def _print_list(output: Output, backups: list[Backup], incomplete: Set[str] = fr
 
 def _some(repository: Repository, place: str) -> list[Backup]:
     """Return all readable backups. Raises RepositoryFailed if `place` has no backups, as after a typo."""
-    found = repository.backups()
+    found = repository.outlines()
     if not found and not repository.unreadable:
         raise RepositoryFailed(f"{place} holds no backup")
     return found
@@ -326,15 +335,18 @@ def _point_out_less(backups: list[Backup], only: Backup | None = None) -> None:
             )
 
 
-def _point_out_histories(repository: Repository, backups: list[Backup]) -> None:
+def _point_out_histories(
+    repository: Repository, backups: list[Backup], read_lineages: Callable[[], Mapping[str, Lineage]]
+) -> None:
     """Warn of each cluster whose backups may have diverged, as after a restore."""
     try:
-        lineages = repository.lineages()
+        lineages = read_lineages()
+        clusters = [histories_of(each, lineages) for each in by_origin(backups).values()]
     except RepositoryFailed as error:
         complain(f"warning: cannot look for diverged histories in lineage/: {error}")
         return
-    for of_cluster in by_origin(backups).values():
-        ends = [history[-1] for history in histories_of(of_cluster, lineages)]
+    for histories in clusters:
+        ends = [history[-1] for history in histories]
         if len(ends) > 1:
             names = ", ".join(f"{each.id} of {each.node}" for each in ends)
             complain(
@@ -417,11 +429,11 @@ def restore_backup(
     """
     identities = Identities.read(identity)
     with _opened(place) as repository:
-        found = repository.get(backup)
-        backups = repository.backups()
+        backups = repository.outlines()
+        found = repository.choose(backups, backup)
         _point_out_less(backups, found)
         if backup is None:
-            _point_out_histories(repository, backups)
+            _point_out_histories(repository, backups, repository.lineages)
         with _bytes_of(found.size_bytes, f"Restoring {found.id}") as progress:
             restore(repository, found, directory, progress, identities=identities)
     complain(
@@ -499,9 +511,9 @@ def prune(
                 f"kept {plural(recent, 'file')} of an unfinished backup, which may still be running. They "
                 "can contain erased contents: prune again after a day"
             )
-        left = repository.backups()
-        _point_out_histories(repository, left)
-        _point_out_plain(place, left)
+        left = repository.outlines()
+        _point_out_histories(repository, left, repository.lineages)
+        _point_out_plain(place, [bool(each.recipients) for each in left])
         for origin in unsure:
             complain(
                 f"kept {plural(len(origins[origin]), 'backup')} of an earlier version, which may belong to "
@@ -545,7 +557,7 @@ def _check_successors(repository: Repository, staying: list[Backup], leaving: li
 
     To read only changed data, the check skips any file that every backup in `leaving` also uses.
     """
-    shared = set.intersection(*[set(map(each.path_of, each.files)) for each in leaving])
+    shared = reduce(set.intersection, (set(map(each.path_of, each.files)) for each in leaving))
     for backup in staying:
         own = [each for each in backup.files if backup.path_of(each) not in shared]
         files = SharedFiles(repository, [msgspec.structs.replace(backup, files=own)])
