@@ -260,6 +260,9 @@ class Config:
     erasure_wait_s
         Seconds for which erased contents stay in this node's log while an absent member lacks their entries.
         A member that returns later needs a snapshot. Removing the member ends the wait.
+    expired_pause_max_s
+        The longest pause, in seconds, between two passes that clear expired contents from this node's files.
+        Only a large store needs long pauses. With 3600, it can spend a fifth of a processor instead of 3 %.
     allow_erasure
         With false, this node as leader refuses all erasures and expiries, whatever the roles. Set the same on
         every node.
@@ -366,6 +369,7 @@ class Config:
     cache_mib: int = CACHE_MIB
     log_retained_mib: int = LOG_RETAINED_MIB
     erasure_wait_s: float = ERASURE_WAIT_S
+    expired_pause_max_s: float = 86_400.0
     allow_erasure: bool = True
     start_wait_s: float = START_WAIT_S
     read_lease: Annotated[bool, Parameter(negative="")] = False
@@ -412,6 +416,7 @@ class Config:
         _check_range("cache_mib", self.cache_mib, 32, 65_536)
         _check_range("log_retained_mib", self.log_retained_mib, 1, 65_536)
         _check_range("erasure_wait_s", self.erasure_wait_s, 0, 86_400)
+        _check_range("expired_pause_max_s", self.expired_pause_max_s, 0, 86_400)
         _check_range("start_wait_s", self.start_wait_s, 0, 3_600)
         _check_range("clock_drift_max_ppm", self.clock_drift_max_ppm, 0, 500_000)
         # Two clocks that pass are less than half a minute apart: storage/limits.py, TIME_AHEAD_US.

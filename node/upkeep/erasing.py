@@ -21,6 +21,7 @@ from consensus.errors import ConsensusError
 from node.ledger.applied import Idle
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
+from node.upkeep.erasing_pause import PauseFile
 from node.upkeep.erasure_turns import ErasureTurns
 from storage.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
 from storage.errors import FilesRemain, RewriteDeferred
@@ -39,7 +40,8 @@ EXPIRED_SHARE_MAX = 0.03
 It is low because no client waits, and whole tables may be rewritten.
 """
 
-EXPIRED_PAUSE_S_MAX = 3600.0
+SHORT_PAUSE_S_MAX = 3600.0
+"""During a longer pause, too many expiries collect for a requested erasure to clear them in its pass."""
 
 ERASURE_RETRY_S = 10.0
 """The delay before rewriting files again, after RocksDB has kept obsolete files with erased data."""
@@ -66,8 +68,15 @@ class Erasing:
     """A background task that purges erased contents and deleted ledgers from the Raft log and files."""
 
     def __init__(
-        self, store: Store, log: Log, committer: Committer, stamps: Stamps, turns: ErasureTurns
+        self,
+        store: Store,
+        log: Log,
+        committer: Committer,
+        stamps: Stamps,
+        turns: ErasureTurns,
+        pauses: PauseFile,
     ) -> None:
+        self._pauses = pauses
         self._turns = turns
         self._store = store
         self._log = log
@@ -75,7 +84,8 @@ class Erasing:
         self._stamps = stamps
         self._rewriting: asyncio.Future[None] | None = None
         self._retries = 0
-        self._awaited_due_s = self._expired_due_s = 0.0
+        self._expired_pause_s, left_s = pauses.load()
+        self._awaited_due_s, self._expired_due_s = 0.0, asyncio.get_running_loop().time() + left_s
         """The earliest event-loop times for purging erased data from database files.
 
         The first applies to erasures that clients requested, the second to automatic expiry.
@@ -112,21 +122,32 @@ class Erasing:
         """When purging erased data may resume, in microseconds since the epoch; None if not throttled."""
         if self._retries:
             return None  # The pass has failed, and waiting may not help.
-        due_s = self._awaited_due_s if self._store.clearing.is_awaited else self._expired_due_s
+        due_s = max(self._awaited_due_s, 0.0 if self._store.clearing.is_awaited else self._expired_due_s)
         left_s = due_s - asyncio.get_running_loop().time()
         return self._stamps.now_us() + round(left_s * 1_000_000) if left_s > 0 else None
 
     async def run(self, idle: Idle) -> None:
         clearing, loop = self._store.clearing, asyncio.get_running_loop()
+        log_due_s = loop.time() + SHORT_PAUSE_S_MAX
         while True:
             now_s, is_done = loop.time(), False
-            if now_s >= self._expired_due_s or (now_s >= self._awaited_due_s and clearing.is_awaited):
-                pending = clearing.pending()
+            clearing.expiries_wait = now_s < self._expired_due_s
+            if now_s >= self._awaited_due_s and (not clearing.expiries_wait or clearing.is_awaited):
+                pending = clearing.pending(with_expiries=self._takes_expiries)
                 is_done = not pending
                 await self._advance(pending)
+            elif now_s >= log_due_s:
+                # The log may wait for an absent member, and its entries would then miss the next pass.
+                log_due_s = now_s + SHORT_PAUSE_S_MAX
+                self._log.compact_to(max((each.raft_index for each in clearing.pending()), default=0))
             await asyncio.sleep(ERASURE_POLL_S)
             if is_done:
                 await idle()
+
+    @property
+    def _takes_expiries(self) -> bool:
+        """Whether the current pass also clears expired contents. Only `run` and the pass's end change it."""
+        return not self._store.clearing.expiries_wait or self._expired_pause_s <= SHORT_PAUSE_S_MAX
 
     async def _advance(self, pending: Sequence[Pending]) -> None:
         """Compact the Raft log past pending erasures, then remove their data from the files.
@@ -152,12 +173,14 @@ class Erasing:
     def _ready(self) -> list[Pending]:
         """The pending erasures and deletions whose entries were compacted out of the Raft log."""
         first_index = self._log.status().first_index
-        return [each for each in self._store.clearing.pending() if each.raft_index < first_index]
+        pending = self._store.clearing.pending(with_expiries=self._takes_expiries)
+        return [each for each in pending if each.raft_index < first_index]
 
     async def _clear_files(self, pending: Sequence[Pending]) -> None:
         # This may take seconds, so it runs on a thread: an election timeout is shorter.
         clearing, loop = self._store.clearing, asyncio.get_running_loop()
         began_s, used_before_s = loop.time(), _other_threads_time_s()
+        was_awaited = clearing.is_awaited
         # Not `on_thread`: cancelling this task must not wait for a compaction.
         self._rewriting = loop.run_in_executor(None, clearing.rewriting(pending))
         self._rewriting.add_done_callback(_retrieved)
@@ -169,16 +192,19 @@ class Erasing:
                 _log.info("erased contents stay in this node's files for now; retrying", reason=str(error))
             else:
                 _log.error("could not erase all files; retrying", reason=str(error))
-            self._awaited_due_s = self._expired_due_s = loop.time() + ERASURE_RETRY_S
+            self._awaited_due_s = loop.time() + ERASURE_RETRY_S
             return
         self._retries = 0
         # On a busy machine, most of a pass is a wait for the processor, which needs no pause.
         now_s = loop.time()
         used_s = min(_other_threads_time_s() - used_before_s, now_s - began_s)
-        self._awaited_due_s = now_s + used_s * (1 / REWRITING_SHARE_MAX - 1)
-        expired_due_s = now_s + min(used_s * (1 / EXPIRED_SHARE_MAX - 1), EXPIRED_PAUSE_S_MAX)
-        self._expired_due_s = max(self._awaited_due_s, expired_due_s)
         await self._complete(pending)
+        if self._takes_expiries:
+            self._expired_pause_s = self._pauses.begin(used_s * (1 / EXPIRED_SHARE_MAX - 1))
+            self._expired_due_s = now_s + self._expired_pause_s
+        # A long pause pays for a pass of expiries, so requests need not wait as well.
+        if was_awaited or self._expired_pause_s <= SHORT_PAUSE_S_MAX:
+            self._awaited_due_s = now_s + used_s * (1 / REWRITING_SHARE_MAX - 1)
 
     async def _complete(self, cleared: Sequence[Pending]) -> None:
         clearing, at_us = self._store.clearing, self._stamps.now_us()

@@ -11,9 +11,10 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from chaos.checkers.traces import search_files
+from stele.format.erasure import EXPIRY_REASON
 from stele.format.index_keys import encode
 from stele.rules.declaration import Declaration, Field
 from storage import keys, limits
@@ -236,6 +237,32 @@ def test_a_summary_covers_the_revisions_of_each_document(driver, monkeypatch, or
     prefix = driver.store.machine.ledgers[LEDGER].tables["cars"].revisions_prefix
     for stem in (prefix + key.encode() + b"\0" for key in order):
         assert any(start <= stem and keys.end_of(stem) <= end for start, end in rewrite.call_args.args[0])
+
+
+def test_a_request_is_cleared_alone_among_many_expiries(driver, versions, monkeypatch):
+    monkeypatch.setattr(limits, "ERASURES_APART_MAX", 4)
+
+    def expire(key):
+        for version in range(6):
+            command = replace(erase(driver, key, (version,)), by="stele", reason=EXPIRY_REASON.format(days=1))
+            committed(driver.one(command))
+        driver.reopen()
+
+    expire("3")
+    clearing = driver.store.clearing
+    assert not clearing.is_awaited
+    seq = committed(driver.one(erase(driver, "7"))).seq
+    (pending,) = clearing.pending(with_expiries=False)
+    assert driver.store.machine.ledgers[LEDGER].erasures.values_of(seq)
+    clearing.rewriting([pending])()
+    check_gone(driver.path, traces(*versions["7"]), versions[CONTROL][-1])
+
+    expire("b")
+    clearing = driver.store.clearing
+    assert clearing.pending(with_expiries=False) == [pending]
+    assert clearing.has_pending_before(LEDGER, seq)
+    clearing.complete([each for each in clearing.pending() if each != pending], 1)
+    assert not driver.store.erasure(LEDGER, seq).completed_at
 
 
 def retyped(driver: Driver) -> None:
