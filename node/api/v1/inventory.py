@@ -21,6 +21,7 @@ from node.service.statement_tables import tables_of
 from node.service.views import Views
 from node.service.writer import Writer
 from stele.format.attachment import decode_record
+from stele.format.erasure import is_expiry
 from stele.format.names import table_name
 from stele.format.times import datetime_of
 from stele.rules.system import CONTEXTS_TABLE
@@ -68,6 +69,7 @@ class UploadsQuery(ReadQuery, kw_only=True, frozen=True):
 
 class ErasuresQuery(ReadQuery, kw_only=True, frozen=True, rename={"start": "from"}):
     start: Annotated[int, Meta(ge=0, le=NUMBER_MAX, description="Only this block and later ones.")] = 0
+    expiries: Annotated[bool, Meta(description="With false, omit expiries. A page may then be empty.")] = True
     limit: Limit = limits.PAGE_LIMIT_MAX
 
 
@@ -79,7 +81,12 @@ async def list_erasures(call: Call, query: ErasuresQuery, views: Views) -> Whole
     view = await views.view(call.reading(query))
     async with views.reads.turn():
         found = views.store.erasures(view.ledger, query.start, query.limit + 1)
-    shown = [ErasureBlock(seq, each.table, each.key) for seq, each in found[: query.limit]]
+        journal = views.store.journal(view.ledger)
+        shown = [
+            ErasureBlock(seq, each.table, each.key)
+            for seq, each in found[: query.limit]
+            if query.expiries or not is_expiry(journal.block(seq).information)
+        ]
     return answer_struct(ErasureBlocks(shown, found[-1][0] if len(found) > query.limit else None))
 
 

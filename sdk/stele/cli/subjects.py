@@ -348,6 +348,7 @@ def export_erasures(
     since: str | None = None,
     from_seq: int = 0,
     to_seq: int | None = None,
+    without_expiries: Flag = False,
     session: Session = SESSION,
 ) -> None:
     """Write a proved list of a ledger's erasures, for stele erasure repeat after a restore.
@@ -362,13 +363,25 @@ def export_erasures(
         Only erasures from this block on.
     to_seq
         Only erasures before this block.
+    without_expiries
+        Add no expiries: a restored ledger expires those documents again. A second file, with the list's name
+        and .position, lets the next run search only newer blocks.
     """
+    position_file = Path(f"{list_file}.position")
     with one_writer(list_file), session.open() as client:
         earlier = read_list(list_file) if list_file.exists() else None
+        position = position_file.read_bytes() if without_expiries and position_file.is_file() else None
         result = client.ledger(ledger).erasure_list(
-            from_seq=from_seq, to_seq=to_seq, since=since, extend=earlier
+            from_seq=from_seq,
+            to_seq=to_seq,
+            since=since,
+            extend=earlier,
+            expiries=not without_expiries,
+            position=position,
         )
         _write(list_file, result.proof, private=False)
+        if without_expiries and not is_special(list_file):
+            _write(position_file, result.position, private=False)
     session.printer().item({"ledger": ledger, "erasures": len(result.erased), "file": str(list_file)})
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import hashlib
 from base64 import b64encode
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from dataclasses import replace
 from datetime import datetime
 from typing import Any, NamedTuple
@@ -20,6 +21,7 @@ from stele.client.erasure.plans import (
     has_version,
     system_table,
 )
+from stele.client.erasure.reused_proofs import ReusedProofs
 from stele.client.errors import ClientOutdated, Conflict, Invalid, NotFound, ServerFailed, VerificationFailed
 from stele.client.proofs.reads import checked, note_of, withhold
 from stele.client.proofs.receipts import Receipts
@@ -30,6 +32,7 @@ from stele.client.trust.key_changes import _history
 from stele.client.trust.policy import parse_key
 from stele.common.observer import log_warning
 from stele.format.attachment import FileKeys
+from stele.format.erasure import is_expiry
 from stele.format.names import split_table_id, table_name
 from stele.rules.system import ATTACHMENTS_TABLE, system_kind
 from stele.verify import shape
@@ -54,7 +57,7 @@ from stele.verify.policy import TrustPolicy
 from stele.verify.proof_shape import ShownBlock, ShownErasure
 from stele.verify.succession import carry_over, successor
 from stele.wire.cluster import ClusterStatus
-from stele.wire.inventory import ErasureBlocks
+from stele.wire.inventory import ErasureBlock, ErasureBlocks
 from stele.wire.journal import Inclusion
 
 OTHER_KEYS = (
@@ -80,6 +83,16 @@ class _Followed(NamedTuple):
     later: list[TrustPolicy]
 
 
+class _Position(msgspec.Struct, frozen=True):
+    """The blocks that were searched for one list. `last_hash` ties them to one history of the journal."""
+
+    list_sha256: str
+    expiries: bool
+    from_seq: shape.Count
+    last_seq: shape.Count
+    last_hash: str
+
+
 LISTED_ERASURES_MAX = 250_000
 """The most erasures in a list for a time or block range. Keeps the file below the verifier's size limit."""
 
@@ -102,13 +115,16 @@ class ErasureLists:
         to_seq: int | None = None,
         since: datetime | str | None = None,
         extend: bytes | None = None,
+        expiries: bool = True,
+        position: bytes | None = None,
     ) -> SubjectErasure:
         """List, with proofs, the erasures from block `from_seq` or after the time `since`, before `to_seq`.
 
         `plan_repeat` applies the list to a restored ledger. Committed attachments are not listed, because
         they are erased with their documents. Each entry is proved, but the server could leave entries out.
-        The result includes the earlier list `extend`. Raises Conflict, Forbidden, Invalid,
-        VerificationFailed.
+        The result includes the earlier list `extend`. With the `position` of that list's result, only newer
+        blocks are searched. `expiries=False` adds no expiries, which a restored ledger repeats by itself.
+        Raises Conflict, Forbidden, Invalid, VerificationFailed.
         """
         if since is not None:
             try:
@@ -118,30 +134,74 @@ class ErasureLists:
             except NotFound as error:
                 if error.slug != "not-found":  # Otherwise the ledger is younger than that.
                     raise
-        tables = (await self._inventories.inventory()).tables
-        attachments = {each.id for each in tables if system_kind(each.id, each.system) == "attachments"}
-        seqs: set[int] = set()
-        places: set[tuple[str, str]] = set()
+        earlier = await self._extended(extend)
+        seqs, written = _blocks_in(earlier)
+        inventory = await self._inventories.inventory()
+        size = inventory.read_seq + 1
+        end_seq = size if to_seq is None else min(size, to_seq)
+        last = await self.included(max(end_seq - 1, 0), size)
+        start_seq = await self._first_unsearched(position, extend, from_seq, expiries=expiries)
+        files = {each.id for each in inventory.tables if system_kind(each.id, each.system) == "attachments"}
+        room = LISTED_ERASURES_MAX - sum(from_seq <= each < end_seq for each in seqs)
+        places: dict[int, Place] = {}
+        async for each in self._erasures(start_seq, end_seq, expiries=expiries):
+            if each.seq not in seqs and (
+                each.table not in files or await self._is_uncommitted_upload(each.table, each.key)
+            ):
+                if len(places) >= room:
+                    raise _too_many(each.seq, expiries=expiries)
+                places[each.seq] = each.table, each.key
+        stored = await concurrently(lambda place: self._inventories.stored(*place), set(places.values()))
+        written.update(each.seq for revisions in stored for each in revisions if each.erased in places)
+        result = await self.listed(seqs.union(places), written, [], earlier)
+        reached = _Position(hashlib.sha256(result.proof).hexdigest(), expiries, from_seq, last.seq, last.hash)
+        return replace(result, position=msgspec.json.encode(reached))
+
+    async def _first_unsearched(
+        self, position: bytes | None, earlier: bytes | None, from_seq: int, *, expiries: bool
+    ) -> int:
+        """The block after `position`; `from_seq` if it is of another list, selection or history."""
+        if not position or earlier is None:
+            return from_seq
+        try:
+            found = msgspec.json.decode(position, type=_Position)
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            return from_seq  # A position only saves time.
+        size = (await self._inventories.inventory()).read_seq + 1
+        fits = (
+            (found.list_sha256, found.expiries) == (hashlib.sha256(earlier).hexdigest(), expiries)
+            and found.from_seq <= from_seq <= found.last_seq < size
+            and (await self.included(found.last_seq, size)).hash == found.last_hash
+        )
+        return found.last_seq + 1 if fits else from_seq
+
+    async def _erasures(self, from_seq: int, to_seq: int, *, expiries: bool) -> AsyncIterator[ErasureBlock]:
         following: int | None = from_seq
-        while following is not None and (to_seq is None or following < to_seq):
-            page = await self._session.get("/erasures", ErasureBlocks, {"from": str(following)})
-            for each in page.erasures:
-                if (to_seq is None or each.seq < to_seq) and (
-                    each.table not in attachments or await self._is_uncommitted_upload(each.table, each.key)
-                ):
-                    seqs.add(each.seq)
-                    places.add((each.table, each.key))
-            if len(seqs) > LISTED_ERASURES_MAX:
-                raise Invalid(
-                    f"a list has at most {LISTED_ERASURES_MAX} erasures: end it at block {following}"
-                )
+        while following is not None and following < to_seq:
+            page = await self._page(following, expiries=expiries)
             if page.next is not None and page.next <= following:
                 raise ServerFailed("the server lists erasures in the wrong order")
+            for each in page.erasures:
+                if each.seq < to_seq:
+                    yield each
             following = page.next
-        stored = await concurrently(lambda place: self._inventories.stored(*place), places)
-        written = {each.seq for revisions in stored for each in revisions if each.erased in seqs}
-        earlier_seqs, earlier_written = await self.blocks_of(extend)
-        return await self.listed(seqs | earlier_seqs, written | earlier_written, [])
+
+    async def _page(self, from_seq: int, *, expiries: bool) -> ErasureBlocks:
+        query = {"from": str(from_seq)} | ({} if expiries else {"expiries": "false"})
+        try:
+            return await self._session.get("/erasures", ErasureBlocks, query)
+        except Invalid as error:
+            if expiries or error.slug != "unknown-parameter":
+                raise
+
+        async def unless_expiry(erasure: ErasureBlock) -> ErasureBlock | None:
+            block = await self._session.get(f"/blocks/{erasure.seq}", ShownBlock)
+            return None if is_expiry(shape.canonical(block.info)) else erasure
+
+        # Nodes before 0.7.0 cannot leave expiries out.
+        page = await self._page(from_seq, expiries=True)
+        found = await concurrently(unless_expiry, page.erasures)
+        return ErasureBlocks([each for each in found if each is not None], page.next)
 
     async def _is_uncommitted_upload(self, table: str, key: str) -> bool:
         """Whether `key` holds the metadata of a file upload that has not been attached to a document."""
@@ -157,8 +217,12 @@ class ErasureLists:
 
         Raises Invalid, and Conflict unless the list belongs to this journal.
         """
+        return _blocks_in(await self._extended(earlier))
+
+    async def _extended(self, earlier: bytes | None) -> ErasureList | None:
+        """Parse a list that is to be extended. Raises as `blocks_of`."""
         if earlier is None:
-            return set(), set()
+            return None
         try:
             listed = parse_erasure_list(earlier)
         except VerificationError as error:
@@ -170,7 +234,7 @@ class ErasureLists:
             raise Conflict(
                 "the list to extend is of another ledger, or from before a restore: write a new one"
             )
-        return set(hashes), {each.seq for each in listed.written}
+        return listed
 
     async def _last_common(self, hashes: dict[int, bytes]) -> int:
         """Return the highest block number in `hashes`, {number: hash}, that matches the journal; else -1.
@@ -179,6 +243,8 @@ class ErasureLists:
         """
         size = (await self._inventories.inventory()).read_seq + 1
         seqs = sorted(each for each in hashes if each < size)
+        if seqs and (await self.included(seqs[-1], size)).hash == hashes[seqs[-1]].hex():
+            return seqs[-1]
         low, high = 0, len(seqs)
         while low < high:
             middle = (low + high) // 2
@@ -196,16 +262,32 @@ class ErasureLists:
             raise ServerFailed(f"the path of block {seq} is not hex") from error
 
     async def listed(
-        self, erasures: Collection[int], written: Iterable[int], kept: list[Kept]
+        self,
+        erasures: Collection[int],
+        written: Iterable[int],
+        kept: list[Kept],
+        earlier: ErasureList | None = None,
     ) -> SubjectErasure:
         """Build and verify an erasure list: the file that proves the erasures in the blocks `erasures`.
 
         The blocks `written` wrote the erased revisions. Without a trust policy, the server's key is trusted.
+        The proofs in the list `earlier` are not fetched again.
         """
         note = note_of(msgspec.json.decode(await self._receipt_of_block(max(erasures, default=0)))["proof"])
         checkpoint = checked("the checkpoint", note, lambda: parse_checkpoint_text(split_note(note)[0]))
+        reused = None
+        if earlier is not None and earlier.erasures:
+            last = await self.included(max(each.header.seq for each in earlier.erasures), checkpoint.size)
+            reused = checked("the list's last erasure", note, lambda: ReusedProofs(earlier, last, checkpoint))
+
+        async def writing(seq: int) -> WritingBlock:
+            if reused and (found := reused.written(seq)):
+                return found
+            return await self.included(seq, checkpoint.size)
 
         async def shown(seq: int) -> ShownErasure:
+            if reused and (found := reused.erasure(seq)):
+                return found
             block = await self._session.get(f"/blocks/{seq}", ShownBlock)
             return ShownErasure(block.header, block.info, (await self.included(seq, checkpoint.size)).path)
 
@@ -215,7 +297,7 @@ class ErasureLists:
             ledger_id=await self._session.ledger_id(),
             checkpoint=note,
             erasures=await concurrently(shown, sorted(erasures)),
-            written=await concurrently(lambda seq: self.included(seq, checkpoint.size), sorted(written)),
+            written=await concurrently(writing, sorted(written)),
             kept=kept,
             rules=[msgspec.Raw(each) for each in await self._rules(kept) + await self._hold_terms(kept)],
         )
@@ -417,6 +499,20 @@ class ErasureLists:
             if ending:
                 found[place] = frozenset((0,)), ending[-1].reason
         return found
+
+
+def _blocks_in(listed: ErasureList | None) -> tuple[set[int], set[int]]:
+    if listed is None:
+        return set(), set()
+    return {each.header.seq for each in listed.erasures}, {each.seq for each in listed.written}
+
+
+def _too_many(seq: int, *, expiries: bool) -> Invalid:
+    shorter = ". Or begin a new list with --without-expiries (`expiries=False`)" if expiries else ""
+    return Invalid(
+        f"a list has at most {LISTED_ERASURES_MAX} erasures: end it with --to-seq {seq}, and begin another "
+        f"list with --from-seq {seq} (`to_seq`, `from_seq`){shorter}"
+    )
 
 
 def _verified(name: str, text: bytes, policies: Iterable[TrustPolicy]) -> ListReport | None:

@@ -197,7 +197,8 @@ class SubjectErasure:
 
     `rules[i]` describes the verified rule, such as a hold, that protects `kept[i]`, or is None. `proof` is
     the erasure list, as JSON text. Store it outside the cluster. `warnings` come from the plan, for example
-    that document keys, which are never erased, contain personal data.
+    that document keys, which are never erased, contain personal data. `position` is set by `erasure_list`,
+    whose next call can take it.
     """
 
     erased: list[Erased]
@@ -205,6 +206,7 @@ class SubjectErasure:
     rules: list[str | None]
     proof: bytes = field(repr=False)
     warnings: tuple[str, ...] = ()
+    position: bytes = field(default=b"", repr=False, compare=False)
 
     @property
     def missed(self) -> list[Kept]:
