@@ -107,6 +107,7 @@ from node.upkeep.certificate_expiry import CertificateExpiry
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.erasing import Erasing
+from node.upkeep.erasing_pause import PauseFile
 from node.upkeep.erasure_turns import ErasureTurns
 from node.upkeep.expiry_pause import ExpiryPause
 from node.upkeep.leadership import Leadership
@@ -259,7 +260,8 @@ class Services:
         )
         turns = ErasureTurns(config.node_id, replica)
         replica.on_notice(turns.take)
-        self.erasing = Erasing(store, replica, self.committer, self.stamps, turns)
+        pauses = PauseFile(config.data_dir, config.expired_pause_max_s)
+        self.erasing = Erasing(store, replica, self.committer, self.stamps, turns, pauses)
         self.expiry_pause = ExpiryPause(store, replica, self.committer, self.stamps, config.data_dir)
         self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps, self.expiry_pause)
         self.sweeping = AttachmentCleanup(store, replica, self.committer, self.stamps, self.expiry_pause)

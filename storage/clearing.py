@@ -110,19 +110,18 @@ class Clearing:
         self.expiries_wait = False
         """Whether the node pauses between two passes for expired contents."""
 
-    def pending(self, *, with_expiries: bool = True) -> list[Pending]:
-        """The erasures, deletions and indexes to clear. A ledger's summaries come first.
-
-        Expiries are always included if a move waits for them, or if a summary mixes them with requests.
-        """
-        found: list[Pending] = []
-        for state in self._machine.ledgers.values():
-            erasures = state.erasures
-            takes_all = with_expiries or state.row.move or erasures.has_summarized_requests
-            if takes_all:
-                found += [PendingSummary(state.name, state.number, each) for each in erasures.summaries]
-            seqs = sorted(erasures if takes_all else erasures.requested)
-            found += [PendingErasure(state.name, state.number, seq, erasures[seq]) for seq in seqs]
+    def pending(self) -> list[Pending]:
+        """The erasures, deletions and indexes to clear. A ledger's older erasures come first."""
+        found: list[Pending] = [
+            PendingSummary(state.name, state.number, each)
+            for state in self._machine.ledgers.values()
+            for each in state.erasures.summaries
+        ]
+        found += [
+            PendingErasure(state.name, state.number, seq, row)
+            for state in self._machine.ledgers.values()
+            for seq, row in state.erasures.items()
+        ]
         for key, value in self._engine.scan(keys.DELETIONS, keys.end_of(keys.DELETIONS)):
             row = rows.decode_deletion(value)
             found.append(PendingDeletion(row.ledger, keys.ledger_of(key), row))
@@ -149,12 +148,6 @@ class Clearing:
         """Whether anything is pending, apart from expiries that wait for the end of a pause."""
         has_erasures = any(state.erasures for state in self._machine.ledgers.values())
         return self.is_awaited or (has_erasures and not self.expiries_wait)
-
-    def has_pending_before(self, ledger: str, seq: int) -> bool:
-        """Whether an erasure before block `seq` is still to be purged."""
-        state = self._machine.ledgers.get(ledger)
-        oldest_seq = None if state is None else state.erasures.oldest_seq
-        return oldest_seq is not None and oldest_seq < seq
 
     def rewriting(self, pending: Sequence[Pending]) -> Callable[[], None]:
         """Return a function that purges the data of all `pending` items from the node's files.
@@ -212,8 +205,7 @@ class Clearing:
         number, summary = pending.number, pending.summary
         start, end = keys.erasure(number, summary.first_seq), keys.erasure(number, summary.last_seq + 1)
         for key, stored in self._engine.scan(start, end):
-            row = rows.decode_erasure(stored)
-            if not row.completed_at and int.from_bytes(key[-8:]) not in summary.apart:
+            if not (row := rows.decode_erasure(stored)).completed_at:
                 yield key, row
 
     def _ranges_of(self, deleted: set[int]) -> list[Range]:

@@ -154,7 +154,7 @@ class LocalNode(Node):
         if (lock := locked(self._folder, USERS, shared=False)) is None:
             self._used_s = time.monotonic()
             return
-        is_erasing = self.services.store.clearing.is_awaited
+        is_erasing = self.services.store.clearing.is_due
         if time.monotonic() - self._used_s > (CLEARING_S_MAX if is_erasing else IDLE_S):
             self._socket.unlink(missing_ok=True)
             if is_erasing:

@@ -187,7 +187,7 @@ class RangeProofs:
     async def _watch(self, proof: RangeProof) -> None:
         clock = asyncio.get_running_loop().time
         until_s = clock() + PROOF_STREAM_TIMEOUT_S
-        while clock() < until_s - PROOF_CLEARING_TIMEOUT_S and not self._store.clearing.pending():  # noqa: ASYNC110
+        while clock() < until_s - PROOF_CLEARING_TIMEOUT_S and not self._store.clearing.is_due:  # noqa: ASYNC110
             await asyncio.sleep(_WATCH_S)
         await asyncio.sleep(PROOF_CLEARING_TIMEOUT_S)
         proof.close("the proof has kept old files for too long: read faster, or ask for a smaller range")

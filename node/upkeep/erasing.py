@@ -41,7 +41,7 @@ It is low because no client waits, and whole tables may be rewritten.
 """
 
 SHORT_PAUSE_S_MAX = 3600.0
-"""During a longer pause, too many expiries collect for a requested erasure to clear them in its pass."""
+"""During a longer pause between two passes, the log is still compacted this often."""
 
 ERASURE_RETRY_S = 10.0
 """The delay before rewriting files again, after RocksDB has kept obsolete files with erased data."""
@@ -84,8 +84,7 @@ class Erasing:
         self._stamps = stamps
         self._rewriting: asyncio.Future[None] | None = None
         self._retries = 0
-        self._expired_pause_s, left_s = pauses.load()
-        self._awaited_due_s, self._expired_due_s = 0.0, asyncio.get_running_loop().time() + left_s
+        self._awaited_due_s, self._expired_due_s = 0.0, asyncio.get_running_loop().time() + pauses.left_s()
         """The earliest event-loop times for purging erased data from database files.
 
         The first applies to erasures that clients requested, the second to automatic expiry.
@@ -133,7 +132,7 @@ class Erasing:
             now_s, is_done = loop.time(), False
             clearing.expiries_wait = now_s < self._expired_due_s
             if now_s >= self._awaited_due_s and (not clearing.expiries_wait or clearing.is_awaited):
-                pending = clearing.pending(with_expiries=self._takes_expiries)
+                pending = clearing.pending()
                 is_done = not pending
                 await self._advance(pending)
             elif now_s >= log_due_s:
@@ -143,11 +142,6 @@ class Erasing:
             await asyncio.sleep(ERASURE_POLL_S)
             if is_done:
                 await idle()
-
-    @property
-    def _takes_expiries(self) -> bool:
-        """Whether the current pass also clears expired contents. Only `run` and the pass's end change it."""
-        return not self._store.clearing.expiries_wait or self._expired_pause_s <= SHORT_PAUSE_S_MAX
 
     async def _advance(self, pending: Sequence[Pending]) -> None:
         """Compact the Raft log past pending erasures, then remove their data from the files.
@@ -173,8 +167,7 @@ class Erasing:
     def _ready(self) -> list[Pending]:
         """The pending erasures and deletions whose entries were compacted out of the Raft log."""
         first_index = self._log.status().first_index
-        pending = self._store.clearing.pending(with_expiries=self._takes_expiries)
-        return [each for each in pending if each.raft_index < first_index]
+        return [each for each in self._store.clearing.pending() if each.raft_index < first_index]
 
     async def _clear_files(self, pending: Sequence[Pending]) -> None:
         # This may take seconds, so it runs on a thread: an election timeout is shorter.
@@ -199,11 +192,10 @@ class Erasing:
         now_s = loop.time()
         used_s = min(_other_threads_time_s() - used_before_s, now_s - began_s)
         await self._complete(pending)
-        if self._takes_expiries:
-            self._expired_pause_s = self._pauses.begin(used_s * (1 / EXPIRED_SHARE_MAX - 1))
-            self._expired_due_s = now_s + self._expired_pause_s
+        pause_s = self._pauses.begin(used_s * (1 / EXPIRED_SHARE_MAX - 1))
+        self._expired_due_s = now_s + pause_s
         # A long pause pays for a pass of expiries, so requests need not wait as well.
-        if was_awaited or self._expired_pause_s <= SHORT_PAUSE_S_MAX:
+        if was_awaited or pause_s <= SHORT_PAUSE_S_MAX:
             self._awaited_due_s = now_s + used_s * (1 / REWRITING_SHARE_MAX - 1)
 
     async def _complete(self, cleared: Sequence[Pending]) -> None:

@@ -30,17 +30,17 @@ class PauseFile:
         self._path = data_dir / PAUSE_FILE
         self._length_s_max = length_s_max
 
-    def load(self) -> tuple[float, float]:
-        """The length of the last pause, and the seconds that are left of it."""
+    def left_s(self) -> float:
+        """The seconds that are left of the last pause."""
         try:
             pause = msgspec.json.decode(self._path.read_bytes(), type=_Pause)
         except (OSError, ValueError, msgspec.DecodeError) as error:
             if not isinstance(error, FileNotFoundError):
                 _log.warning("cannot read the pause after the last pass", reason=str(error))
-            return 0.0, 0.0
+            return 0.0
         length_s, passed_s = min(pause.length_s, self._length_s_max), time.time() - pause.began_s
         # After the clock was set back, each restart would begin the pause again.
-        return length_s, length_s - passed_s if 0 <= passed_s < length_s else 0.0
+        return length_s - passed_s if 0 <= passed_s < length_s else 0.0
 
     def begin(self, wanted_s: float) -> float:
         """Save a pause that begins now, and return its length."""

@@ -12,6 +12,7 @@ from node.ledger.committer import CommitError, Committer
 from node.ledger.own_ledgers import WRITTEN_BY
 from node.stamps import Stamps
 from node.upkeep.expiry_pause import ExpiryPause
+from stele.format.erasure import EXPIRY_REASON
 from storage.commands import Erase, Expiry
 from storage.expiry_search import Expired
 from storage.limits import ERASURE_REVISIONS_MAX
@@ -23,8 +24,6 @@ BATCH_DOCUMENTS_MAX = 80
 
 With a few versions each, they fit into `storage.limits.ERASURE_WALK_ROWS_MAX`.
 """
-
-REASON = "retention: not changed for {days} days"
 
 _log = structlog.get_logger("node.expiring")
 
@@ -110,7 +109,7 @@ class ExpiryBatches:
             table.id,
             document.key,
             tuple(versions),
-            REASON.format(days=table.erase_after_days),
+            EXPIRY_REASON.format(days=table.erase_after_days),
             self._stamps.transaction_id(at),
             at,
             WRITTEN_BY,

@@ -8,6 +8,7 @@ from typing import TypeVar
 import msgspec
 
 from stele.format.block import parse_header
+from stele.format.erasure import is_expiry
 from stele.format.merkle import leaf_hash
 from storage import keys, rows
 from storage.approval_requests import decode_request, pending
@@ -134,7 +135,15 @@ def _load_erasures(disk: Disk, state: LedgerState, cleared_size: int) -> None:
         seq, row = rows.U64.unpack(key[len(prefix) :])[0], rows.decode_erasure(value)
         state.loaded_erasures_size = seq + 1
         if not row.completed_at:
-            state.erasures.add(seq, row)
+            state.erasures.add(seq, row, is_expiry=_was_expiry(disk, state.number, seq))
+
+
+def _was_expiry(disk: Disk, number: int, seq: int) -> bool:
+    """Whether block `seq` of ledger `number` is an expiry. A damaged block counts as a request."""
+    try:
+        return is_expiry(rows.information_of(disk.get(keys.block(number, seq)) or b""))
+    except msgspec.DecodeError:
+        return False
 
 
 def _load_approval_requests(disk: Disk, state: LedgerState) -> None:

@@ -10,7 +10,7 @@ import pytest
 
 from node.trust.keys.signing_keys import create_log_key
 from node.upkeep.erasing_pause import PauseFile
-from stele.client import BlockingClient, Conflict, Unavailable
+from stele.client import BlockingClient, Conflict
 from stele.client.session import LedgerSession
 from tests.node.served import ServedNode
 from tests.node.upkeep.test_retention_expiry import create_table, load, until_expired
@@ -135,10 +135,7 @@ def test_a_list_that_is_too_long_is_split_or_leaves_out_expiries(books, export, 
     assert [export(*each.split(), name=each[2:6]).json["erasures"] for each in advice] == [4, 1, 2]
 
 
-def test_a_request_completes_before_earlier_expiries_and_says_so(books):
+def test_a_request_ends_the_pause_and_clears_the_earlier_expiries(books):
     seq = erase(books, "a")
     eventually(lambda: books.erasure(seq).complete, "the request is cleared")
-    assert books.erasure(seq).replicas[0].earlier_pending
-    books.wait_until_cleared(books.erasure_list(expiries=False), wait_s=0)
-    with pytest.raises(Unavailable):
-        books.wait_until_cleared(books.erasure_list(), wait_s=0)
+    assert all(books.erasure(each.seq).complete for each in books.erasure_list().erased)

@@ -239,30 +239,14 @@ def test_a_summary_covers_the_revisions_of_each_document(driver, monkeypatch, or
         assert any(start <= stem and keys.end_of(stem) <= end for start, end in rewrite.call_args.args[0])
 
 
-def test_a_request_is_cleared_alone_among_many_expiries(driver, versions, monkeypatch):
-    monkeypatch.setattr(limits, "ERASURES_APART_MAX", 4)
-
-    def expire(key):
-        for version in range(6):
-            command = replace(erase(driver, key, (version,)), by="stele", reason=EXPIRY_REASON.format(days=1))
-            committed(driver.one(command))
-        driver.reopen()
-
-    expire("3")
-    clearing = driver.store.clearing
-    assert not clearing.is_awaited
-    seq = committed(driver.one(erase(driver, "7"))).seq
-    (pending,) = clearing.pending(with_expiries=False)
-    assert driver.store.machine.ledgers[LEDGER].erasures.values_of(seq)
-    clearing.rewriting([pending])()
-    check_gone(driver.path, traces(*versions["7"]), versions[CONTROL][-1])
-
-    expire("b")
-    clearing = driver.store.clearing
-    assert clearing.pending(with_expiries=False) == [pending]
-    assert clearing.has_pending_before(LEDGER, seq)
-    clearing.complete([each for each in clearing.pending() if each != pending], 1)
-    assert not driver.store.erasure(LEDGER, seq).completed_at
+def test_a_restart_tells_pending_expiries_from_requests(driver, versions):
+    committed(driver.one(replace(erase(driver, "3"), by="stele", reason=EXPIRY_REASON.format(days=1))))
+    driver.reopen()
+    assert driver.store.clearing.pending()
+    assert not driver.store.clearing.is_awaited
+    committed(driver.one(replace(erase(driver, "7"), reason=EXPIRY_REASON.format(days=1))))
+    driver.reopen()
+    assert driver.store.clearing.is_awaited
 
 
 def retyped(driver: Driver) -> None:

@@ -114,8 +114,7 @@ class Progress:
         if unused_databases(self.config.data_dir):
             return ErasureReplica(id=node_id, complete=False, waiting_for="copies")
         completed_at = datetime_of(max(found.completed_at, files_at))
-        earlier = self.store.clearing.has_pending_before(ledger, seq) or None
-        return ErasureReplica(id=node_id, complete=True, completed_at=completed_at, earlier_pending=earlier)
+        return ErasureReplica(id=node_id, complete=True, completed_at=completed_at)
 
     def _clearing(self, raft_index: int) -> ErasureReplica:
         until_us = self.erasing.paused_until_us()

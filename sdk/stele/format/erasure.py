@@ -10,6 +10,7 @@ It is canonical JSON (RFC 8785), and its digest is in the block's header:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from typing import Annotated, Any
 
@@ -22,6 +23,9 @@ from stele.format.signed_write import Signed, erasure_statement
 
 CONTEXT_REASON = "the contents of its transaction are erased"
 """The reason recorded for erasing a transaction's context (metadata) once all its contents are erased."""
+
+EXPIRY_REASON = "retention: not changed for {days} days"
+_is_expiry_reason = re.compile(f"{EXPIRY_REASON.format(days='[0-9]+')}|{CONTEXT_REASON}").fullmatch
 
 _Version = Annotated[int, msgspec.Meta(ge=0, le=INTEGER_MAX)]
 
@@ -96,6 +100,16 @@ def signatures_of_erasure(information: bytes) -> Signed | None:
     """
     signed: Signed | None = _decode(information).signed
     return signed
+
+
+def is_expiry(information: bytes) -> bool:
+    """Whether a block's information shows that the cluster erased an expired document, or its context."""
+    try:
+        found = _decode(information)
+    except (msgspec.DecodeError, UnicodeDecodeError):
+        return False
+    is_automatic = found.by == "stele" and found.idempotency_key is None
+    return is_automatic and _is_expiry_reason(found.erasure.reason) is not None
 
 
 def parse_erasure(information: bytes) -> Erasure:

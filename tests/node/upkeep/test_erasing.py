@@ -18,10 +18,8 @@ from storage.errors import RewriteDeferred
 from tests.storage.driver import LEDGER, Driver
 
 
-@pytest.mark.parametrize(("pause_s", "left"), [(3600, []), (86_400, [6])])
-async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(
-    tmp_path, monkeypatch, pause_s, left
-):
+@pytest.mark.parametrize("pause_s", [3600, 86_400])
+async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp_path, monkeypatch, pause_s):
     monkeypatch.setattr(erasing, "ERASURE_POLL_S", 0)
     monkeypatch.setattr(erasing, "REWRITING_SHARE_MAX", 1.0)
     monkeypatch.setattr(erasing, "EXPIRED_SHARE_MAX", 1e-12)
@@ -55,7 +53,7 @@ async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(
     pending.add(7, rows.ErasureRow(3, 1, "c"))
     assert task.paused_until_us() is None
     await cleared(7)
-    assert list(pending) == left
+    assert not pending  # Clients rely on the order.
     assert log.compact_to.call_count == 2
     running.cancel()
     await task.close()
@@ -85,9 +83,7 @@ async def test_a_pass_runs_in_its_turn_and_neither_waiting_nor_failing_is_a_paus
             raise RewriteDeferred("a copy shares the files")
 
     monkeypatch.setattr(erasing, "_other_threads_time_s", lambda: 7.0)
-    clearing = Mock(
-        pending=lambda **_: [PendingIndex(1, 1, 1)], rewriting=lambda _: rewrite, is_awaited=False
-    )
+    clearing = Mock(pending=lambda: [PendingIndex(1, 1, 1)], rewriting=lambda _: rewrite, is_awaited=False)
     log = Mock(is_leader=False, status=lambda: SimpleNamespace(first_index=10))
     task = erasing.Erasing(
         Mock(clearing=clearing),
@@ -109,16 +105,16 @@ def test_a_saved_pause_ends_on_time_whatever_happens_between_starts(tmp_path, mo
         return PauseFile(tmp_path, length_s_max)
 
     assert at(1000).begin(50_000) == 50_000
-    assert [at(now_s).load()[1] for now_s in (2000, 50_000, 60_000, 999)] == [49_000, 1000, 0, 0]
-    assert at(2000, 3600).load() == (3600, 2600)
+    assert [at(now_s).left_s() for now_s in (2000, 50_000, 60_000, 999)] == [49_000, 1000, 0, 0]
+    assert at(2000, 3600).left_s() == 2600
     (tmp_path / PAUSE_FILE).write_text("{")
-    assert at(2000).load() == (0, 0)
+    assert at(2000).left_s() == 0
 
 
 async def test_the_log_is_compacted_during_a_long_pause(monkeypatch):
     monkeypatch.setattr(erasing, "SHORT_PAUSE_S_MAX", 0)
     clearing, log = Mock(pending=lambda: [Mock(raft_index=7)], is_awaited=False), Mock()
-    pauses = Mock(load=lambda: (86_400, 86_400))
+    pauses = Mock(left_s=lambda: 86_400)
     task = erasing.Erasing(Mock(clearing=clearing), log, Mock(), Mock(), Mock(), pauses)
     running = asyncio.create_task(task.run(Mock()))
     await asyncio.sleep(0)

@@ -447,7 +447,7 @@ class Subjects:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + wait_s
 
-        async def wait(seq: int) -> bool:
+        async def wait(seq: int) -> None:
             while not (found := await self._erasures.erasure(seq, verify=False)).complete:
                 if loop.time() >= deadline_s:
                     late = ", ".join(_delay_of(each) for each in found.replicas if not each.complete)
@@ -456,14 +456,11 @@ class Subjects:
                         f"{seq}: {late}. Repeat this to wait again"
                     )
                 await asyncio.sleep(CLEARED_POLL_S)
-            return any(each.earlier_pending for each in found.replicas)
 
         if not result.erased:
             return
-        # Nodes clear erasures in order. Only expiry and attachments can delay an earlier one.
-        if await wait(max(each.seq for each in result.erased)):
-            await concurrently(wait, [each.seq for each in result.erased])
-            return
+        # Nodes clear erasures in order. Only attachments can delay an earlier one.
+        await wait(max(each.seq for each in result.erased))
         tables = (await self._inventories.inventory()).tables
         if system_table(tables, ATTACHMENTS_TABLE):
             contexts = system_table(tables, CONTEXTS_TABLE)
