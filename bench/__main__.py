@@ -51,6 +51,7 @@ from bench.large_ledger import run as large_ledger
 from bench.large_ledger.nodes import Code
 from bench.maintenance import run as maintenance
 from bench.maintenance.session import Plan as MaintenancePlan
+from bench.payments import run as payments_run
 from bench.peer import Peer
 from bench.soak import run as soak
 from bench.soak.record import Plan as SoakPlan
@@ -194,8 +195,7 @@ def growth_command(
     if not sizes or sizes[0] < 1 or sizes[-1] > limits.GROWTH_DOCUMENTS_MAX:
         raise BenchmarkError(f"--documents takes numbers from 1 to {limits.GROWTH_DOCUMENTS_MAX}")
     plan = growth.Plan(sizes, seconds, commit, against, against_up_to, fill_only, keep_free_gb * 1e9)
-    note = partial(print, file=sys.stderr)
-    _with_folder(lambda folder: uvloop.run(growth.run(plan, folder.resolve(), _show, note)), data)
+    _with_folder(lambda folder: uvloop.run(growth.run(plan, folder.resolve(), _show, _note)), data)
 
 
 def _compiled(commit: str | None, folder: Path) -> Code:
@@ -276,6 +276,7 @@ def balance_command(
 def large_ledger_command(
     *,
     events: Documents = limits.LARGE_LEDGER_EVENTS,
+    payments: Documents | None = None,
     only: str = "usual",
     against: str | None = None,
     expiry_s: Seconds = limits.LARGE_LEDGER_EXPIRY_S,
@@ -287,14 +288,21 @@ def large_ledger_command(
     erase, index, preview, check, backup, restart, verify, changes, fsck, audit and expiry;
     and on three nodes, puts and replace.
 
+    With --payments, the steps are load, restart, poll, revisions, count, as-of, backup, member, pay, erase,
+    audit and fsck. That load can be interrupted, and the same command continues it.
+
     Parameters
     ----------
     events: number of events
+    payments: instead of events, so many single transactions, beside a tenth; --against gets only the tenth
     only: steps, separated by commas; also queries, all, or usual: all but backup, restart and verify
     against: also measure the code of this commit, on a store that it has loaded
     expiry_s: for how many seconds events expire
     data: folder that keeps the loaded stores for later runs; delete EVENTS/this in it to load again
     """
+    if payments is not None:
+        _with_folder(lambda folder: payments_run.run(payments, only, against, folder, _show, _note), data)
+        return
     if events < limits.LARGE_LEDGER_EVENTS_MIN:
         raise BenchmarkError(f"--events must be at least {limits.LARGE_LEDGER_EVENTS_MIN}")
     plan = large_ledger.Plan(events, large_ledger.chosen(only), against, expiry_s)
@@ -735,6 +743,10 @@ def flights_command(*, limit: Documents = limits.DOCUMENTS_MAX) -> None:
     limit: maximum number of flights; the file has 336,776
     """
     sys.stdout.writelines(flights.bulk_lines(limit))
+
+
+def _note(text: str) -> None:
+    print(text, file=sys.stderr)
 
 
 def _show(text: str) -> None:

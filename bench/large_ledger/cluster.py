@@ -18,7 +18,7 @@ from bench.large_ledger.timing import WrongAnswer, attempt
 STEPS = ("puts", "replace")
 
 _WRITTEN_TABLE = "transfers"
-_UNLIMITED_MIB_S = 10_000
+UNLIMITED_MIB_S = 10_000
 _REPLACE = "three nodes: replacing a node under load, s"
 
 
@@ -27,16 +27,16 @@ async def run(store: Store, steps: Collection[str], answers: Answers, figures: F
 
     The first node sends its snapshots at full speed. Then a node with the default settings takes the lead.
     """
-    async with store.node(catch_up_rate_mib_s=_UNLIMITED_MIB_S) as first:
+    async with store.node(catch_up_rate_mib_s=UNLIMITED_MIB_S) as first:
         with ExitStack() as stack:
             leader, third, new = (
                 stack.enter_context(Node(first.code, first.folder / name, first.log_key_file, name))
                 for name in ("n1", "n2", "n3")
             )
             began_s = perf_counter()
-            await asyncio.gather(*(_start_joining(each, first) for each in (leader, third)))
+            await asyncio.gather(*(start_joining(each, first) for each in (leader, third)))
             for each in (leader, third):
-                await first.stele("cluster", "add", each.id, *_addresses(each), "--promote")
+                await first.stele("cluster", "add", each.id, *addresses(each), "--promote")
             figures.add(first.code.name, "three nodes: adding two at full speed, s", perf_counter() - began_s)
             async with first.client() as client:
                 await client.ledger(LEDGER).create_table(_WRITTEN_TABLE)
@@ -56,11 +56,11 @@ async def run(store: Store, steps: Collection[str], answers: Answers, figures: F
             )
 
 
-async def _start_joining(node: Node, member: Node) -> None:
+async def start_joining(node: Node, member: Node) -> None:
     await node.start(join=True, peers=[member.peer, node.peer])
 
 
-def _addresses(node: Node) -> tuple[str, ...]:
+def addresses(node: Node) -> tuple[str, ...]:
     raft, http = (f"{each.host}:{each.port}" for each in (node.raft, node.http))
     return "--zone", f"zone-{node.id}", "--raft", raft, "--http", http
 
@@ -89,9 +89,9 @@ async def _replace(
     leader: Node, old: Node, new: Node, puts: Sequence[bytes], answers: Answers, figures: Figures
 ) -> None:
     system = leader.code.name
-    await _start_joining(new, leader)
+    await start_joining(new, leader)
     with attempt(figures, system, _REPLACE):
-        replacing = asyncio.create_task(leader.stele("cluster", "replace", old.id, new.id, *_addresses(new)))
+        replacing = asyncio.create_task(leader.stele("cluster", "replace", old.id, new.id, *addresses(new)))
         during = await _puts_until_done(replacing, leader, puts, limits.LARGE_LEDGER_REPLACE_CONNECTIONS)
         replacing.result()
         _add_puts(figures, system, "during the replacement", during)

@@ -1,6 +1,8 @@
 """Measures expiry on a node whose clock is some days ahead, against the load of the same events."""
 
 import asyncio
+from collections.abc import Mapping
+from pathlib import Path
 from time import perf_counter
 
 from bench import limits, processes
@@ -23,15 +25,9 @@ async def measure(node: Node, load: Load, seconds: float, figures: Figures) -> N
 
     A clearing may rewrite the whole table, so it weighs more in a short measurement than in a long one.
     """
-    library, system = shim.build(node.folder), node.code.name
-    if library is None:
-        raise BenchmarkError(
-            "the step expiry sets the node's clock with a library, and needs gcc: install it"
-        )
-    clock = Clock(library, node.folder / "clock")
-    clock.set(_AHEAD_S)
+    system = node.code.name
     node.stop()
-    await node.start(clock=clock.environment)
+    await node.start(clock=clock(node.folder, _AHEAD_S))
     await node.settle()
     async with node.client() as client:
         ledger = client.ledger(LEDGER)
@@ -39,10 +35,10 @@ async def measure(node: Node, load: Load, seconds: float, figures: Figures) -> N
             before_s, before_bytes = node.processor_s(), processes.disk_written_bytes(node.pid)
             began_s = perf_counter()
             await ledger.set_retention(TABLE, keep_days=0, erase_after_days=1)
-            while await _documents(ledger) and perf_counter() < began_s + seconds:  # noqa: ASYNC110
+            while await documents(ledger, TABLE) and perf_counter() < began_s + seconds:  # noqa: ASYNC110
                 await asyncio.sleep(limits.REST_PERIOD_S)
             await ledger.set_retention(TABLE, keep_days=0, erase_after_days=None)
-            elapsed_s, expired = perf_counter() - began_s, load.events - await _documents(ledger)
+            elapsed_s, expired = perf_counter() - began_s, load.events - await documents(ledger, TABLE)
             if not expired:
                 raise WrongAnswer(f"no event has expired in {elapsed_s:.0f} s")
 
@@ -53,18 +49,28 @@ async def measure(node: Node, load: Load, seconds: float, figures: Figures) -> N
 
             figures.add(system, "expiry, events/s", expired / elapsed_s, f"{expired:,} in {elapsed_s:.1f} s")
             add_cost("expiry, processor time / the load's")
-            await _wait_until_cleared(ledger)
+            await wait_until_cleared(ledger)
             add_cost(EXPIRY_RATIO)
             written_bytes = processes.disk_written_bytes(node.pid) - before_bytes
             figures.add(system, "expiry, kB written an event", written_bytes / expired / 1e3)
             figures.add(system, "expiry: memory of the node, MB", node.memory_bytes() / 1e6)
 
 
-async def _documents(ledger: Ledger) -> int:
-    return next(each.documents for each in (await ledger.usage()).tables if each.table == TABLE)
+def clock(folder: Path, ahead_s: float) -> Mapping[str, str]:
+    """The environment that shifts a node's clock. Raises BenchmarkError without a compiler."""
+    library = shim.build(folder)
+    if library is None:
+        raise BenchmarkError("expiry sets the node's clock with a library, and needs gcc: install it")
+    shifted = Clock(library, folder / "clock")
+    shifted.set(ahead_s)
+    return shifted.environment
 
 
-async def _wait_until_cleared(ledger: Ledger) -> None:
+async def documents(ledger: Ledger, table: str) -> int:
+    return next(each.documents for each in (await ledger.usage()).tables if each.table == table)
+
+
+async def wait_until_cleared(ledger: Ledger) -> None:
     """A node clears its erasures in order, so wait for the last one. Raises TimeoutError."""
     size = (await ledger.info()).size
     for seq in reversed(range(size)[-_BLOCKS_SEARCHED_MAX:]):
