@@ -53,6 +53,10 @@ class FrozenRows(Protocol):
         """Rows with start <= key < end, in key order."""
         ...
 
+    def scan_backwards(self, start: bytes, end: bytes, /) -> Iterator[tuple[bytes, bytes]]:
+        """Rows with start <= key < end, in descending key order."""
+        ...
+
     def last(self, start: bytes, end: bytes, /) -> tuple[bytes, bytes] | None:
         """The last row with start <= key < end."""
         ...

@@ -17,10 +17,11 @@ import sys
 import threading
 import time
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
-from itertools import accumulate, chain, pairwise, starmap
+from itertools import accumulate, chain, islice, pairwise, starmap
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple, cast
@@ -38,21 +39,26 @@ from rocksdict import (
     Options,
     Rdict,
     RdictIter,
+    ReadOptions,
     WriteBatch,
     WriteOptions,
 )
 
-from storage import disk, keys, limits
+from storage import disk, keys, limits, sparse_ranges
 from storage.cache_sizes import OF_TOOLS, CacheSizes
 from storage.clean_end import has_ended_cleanly
 from storage.errors import FilesRemain, RewriteDeferred, StorageFailed, StoreDamaged, StoreInUse
 from storage.failures import failure, is_locked, opening_failure
 from storage.log_records import check_log_records, newest_log_named
+from storage.sparse_ranges import Change, Row, SparseRange, SparseRanges
 from storage.sync_mark import LOG_ROWS, LogEnd, Position, SyncMark
 
 RAFT_FAMILY = "raft"
 MAP_FAMILY = "map"
 _MAP_START, _MAP_END = keys.STATE_NODES, keys.end_of(keys.STATE_NODES)
+_ENTRIES_START, _ENTRIES_END = b"P", b"Q"
+"""The keys of the entries of all indexes."""
+_SKIPPED_TOO_MANY = "Result incomplete"
 _FILES_POLL_S = 0.02
 _UNUSED_KEY = b"M"
 """An unused key for dummy deletes. It sorts next to `APPLIED_INDEX`, so no file's key range grows."""
@@ -77,20 +83,31 @@ class Batch:
         self._put = self.raw.put
         self.in_map: list[tuple[Callable[..., None], tuple[bytes, ...]]] = []
         """Calls that lack the handle of the map's family. A handle here would keep the database open."""
+        self.entries: list[Change] = []
+        """The changes of index entries."""
+        self.deleted_entry_ranges: list[tuple[bytes, bytes]] = []
 
     def put(self, key: bytes, value: bytes, /) -> None:
-        if _MAP_START <= key < _MAP_END:
+        if key < _ENTRIES_START:
+            self._put(key, value)
+        elif _MAP_START <= key < _MAP_END:
             self.in_map.append((self._put, (key, value)))
         else:
             self._put(key, value)
+            if key < _ENTRIES_END:
+                self.entries.append((key, value))
 
     def delete(self, key: bytes, /) -> None:
         if _MAP_START <= key < _MAP_END:
             self.in_map.append((self.raw.delete, (key,)))
         else:
             self.raw.delete(key)
+            if _ENTRIES_START <= key < _ENTRIES_END:
+                self.entries.append((key, None))
 
     def delete_range(self, start: bytes, end: bytes, /) -> None:
+        if start < _ENTRIES_END and end > _ENTRIES_START:
+            self.deleted_entry_ranges.append((start, end))
         for part in _by_family(start, end):
             if _is_in_map(part[0]):
                 self.in_map.append((self.raw.delete_range, part))
@@ -204,6 +221,11 @@ class Engine:
         self._copying = threading.Lock()
         self._is_closing = threading.Event()
         self._is_cancelled = False
+        self._sparse = SparseRanges()
+        self._sparse_lock = threading.Lock()
+        """Keeps `_sparse` in step with the database, for all threads."""
+        self._short_steps = ReadOptions()
+        self._short_steps.set_max_skippable_internal_keys(sparse_ranges.SKIPPED_KEYS_MAX)
         self.cache_sizes = cache_sizes
         cache = Cache(cache_sizes.blocks_size_bytes)
         tracks_logs = not os.path.exists(path / _LOSS_ACCEPTED)
@@ -282,9 +304,9 @@ class Engine:
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order, as they are when the scan begins."""
         if end <= _MAP_START:
-            return self.frozen().scan(start, end)
+            return Cursor(self._database, end).scan(start)
         parts = _by_family(start, end)
-        return chain(*(FrozenRows(self._family_of(each[0]).iter()).scan(*each) for each in parts))
+        return chain(*(Cursor(self._family_of(low), high).scan(low) for low, high in parts))
 
     def walk(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order. Twice as fast as `scan`, but may show later writes."""
@@ -301,19 +323,26 @@ class Engine:
 
     def cursor(self, end: bytes) -> Cursor:
         """A cursor over the rows below `end`, without those of the state maps."""
-        return Cursor(self._database.iter(), end)
+        return Cursor(self._database, end)
 
     def batch(self) -> Batch:
         return Batch()
 
     def write(self, batch: disk.Batch, *, sync: bool = False) -> None:
         """Writes `batch` atomically; on return it is on disk when `sync` is set."""
+        own, options = cast(Batch, batch), self._synced if sync else self._unsynced
         try:
-            if changes := cast(Batch, batch).in_map:
-                self._add_to_map(changes)
+            if own.in_map:
+                self._add_to_map(own.in_map)
+            if own.entries or own.deleted_entry_ranges:
+                with self._sparse_lock:
+                    self._database.write(own.raw, options)
+                    self._sparse.change(own.entries)
+                    for each in own.deleted_entry_ranges:
+                        self._sparse.forget(*each)
             # RocksDB would log an empty record, and a flush without rows does not end that log file.
-            if not batch.raw.is_empty():
-                self._database.write(batch.raw, self._synced if sync else self._unsynced)
+            elif not own.raw.is_empty():
+                self._database.write(own.raw, options)
         except Exception as error:
             raise failure("cannot write", error) from error
 
@@ -336,14 +365,16 @@ class Engine:
 
     def last(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
         """The last row with start <= key < end. The range must lie within one kind of rows."""
-        return FrozenRows(self._family_of(start).iter()).last(start, end)
+        return _last(self._family_of(start).iter(), start, end)
 
     def frozen(self) -> FrozenRows:
         """A point-in-time view of the rows, without those of the state maps.
 
         Drop it soon: it pins files that `rewrite` waits to delete.
         """
-        return FrozenRows(self._database.iter())
+        with self._sparse_lock:
+            rows, short_steps = self._database.iter(), self._database.iter(self._short_steps)
+            return FrozenRows(rows, short_steps, self._sparse, self._sparse_lock)
 
     def checkpoint(self, path: Path) -> None:
         """Makes a copy of the database as it is now in the new directory `path`; its files are hard links.
@@ -662,6 +693,10 @@ def _check_log_exists(path: Path) -> None:
         )
 
 
+class _LongStep(Exception):
+    """An iterator with a limit on skipped keys has reached that limit."""
+
+
 def _check_end(rows: RdictIter) -> None:
     """Raises StorageFailed if a RocksDB iterator ended because of an error.
 
@@ -670,7 +705,38 @@ def _check_end(rows: RdictIter) -> None:
     try:
         rows.status()
     except Exception as error:
+        if str(error).startswith(_SKIPPED_TOO_MANY):
+            raise _LongStep from error
         raise failure("cannot read", error) from error
+
+
+def _forwards(rows: RdictIter, start: bytes, end: bytes) -> Iterator[Row]:
+    rows.seek(start)
+    key: Any
+    while (key := rows.key()) is not None:
+        if key >= end:
+            return
+        value: Any = rows.value()
+        yield key, value
+        rows.next()
+    _check_end(rows)
+
+
+def _backwards(rows: RdictIter, start: bytes, end: bytes) -> Iterator[Row]:
+    rows.seek_for_prev(end)
+    key: Any
+    while (key := rows.key()) is not None:
+        if key < start:
+            return
+        if key != end:
+            value: Any = rows.value()
+            yield key, value
+        rows.prev()
+    _check_end(rows)
+
+
+def _last(rows: RdictIter, start: bytes, end: bytes) -> Row | None:
+    return next(_backwards(rows, start, end), None)
 
 
 class _FileStatus(NamedTuple):
@@ -690,14 +756,19 @@ def _status_of(path: Path) -> _FileStatus:
 class Cursor:
     """A position among the rows of one database, for walks that jump.
 
-    `seek` goes to the first row at or after a key and returns it, or None past the end. The end is
-    compared here and not given to RocksDB as `iterate_upper_bound`: rocksdict 0.3.29 frees the bound's memory
-    while the iterator still points to it, and rows beyond it came back.
+    `seek` goes to the first row at or after a key and returns it, or None past the end.
     """
 
-    def __init__(self, rows: RdictIter, end: bytes) -> None:
-        self._rows = rows
+    def __init__(self, family: Rdict, end: bytes) -> None:
+        # The bound keeps RocksDB from stepping over later tombstones. rocksdict 0.3.29 does not copy it, so
+        # this very object must live as long as the iterator is used.
         self._end = end
+        options = ReadOptions()
+        options.set_iterate_upper_bound(end)
+        self._rows = family.iter(options)
+
+    def scan(self, start: bytes) -> Iterator[Row]:
+        return _forwards(self._rows, start, self._end)  # The generator keeps the bound alive.
 
     def _row(self) -> tuple[bytes, bytes] | None:
         if self._rows.valid():
@@ -724,29 +795,81 @@ class FrozenRows:
     This is an open iterator, because snapshots of rocksdict 0.3.29 show later writes, too.
     """
 
-    def __init__(self, rows: RdictIter) -> None:
+    def __init__(
+        self, rows: RdictIter, short_steps: RdictIter, sparse: SparseRanges, lock: threading.Lock
+    ) -> None:
+        """Both iterators and `sparse` must have the same index entries. `short_steps` raises `_LongStep`."""
         self._rows = rows
+        self._short_steps = short_steps
+        self._sparse = sparse
+        self._lock = lock
+        self._ranges, self._version = sparse.ranges, sparse.version
 
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def scan(self, start: bytes, end: bytes) -> Iterator[Row]:
         """Rows with start <= key < end, in key order."""
-        cursor = Cursor(self._rows, end)
-        row = cursor.seek(start)
-        while row is not None:
-            yield row
-            row = cursor.next()
+        if _ENTRIES_START <= start < end <= _ENTRIES_END:
+            return self._entries(start, end)
+        return _forwards(self._rows, start, end)
 
-    def last(self, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
+    def scan_backwards(self, start: bytes, end: bytes) -> Iterator[Row]:
+        """Rows with start <= key < end, in descending key order."""
+        if _ENTRIES_START <= start < end <= _ENTRIES_END:
+            return self._entries_backwards(start, end)
+        return _backwards(self._rows, start, end)
+
+    def last(self, start: bytes, end: bytes) -> Row | None:
         """The last row with start <= key < end."""
-        rows = self._rows
-        rows.seek_for_prev(end)
-        if rows.valid() and rows.key() == end:
-            rows.prev()
-        if not rows.valid():
-            _check_end(rows)
-            return None
-        key: Any = rows.key()
-        value: Any = rows.value()
-        return (key, value) if key >= start else None
+        return _last(self._rows, start, end)
+
+    def _entries(self, start: bytes, end: bytes) -> Iterator[Row]:
+        """Scans index entries. After each long step, caches the range from `start` to the next entry."""
+        at, passed = start, deque[Row](maxlen=sparse_ranges.RANGE_ROWS_MAX)
+        while at < end:
+            cached = self._use_first(each for each in self._ranges if each.start <= at < each.end)
+            try:
+                for row in cached.between(at, end) if cached else _forwards(self._short_steps, at, end):
+                    passed.append(row)
+                    yield row
+                at = cached.end if cached else end
+            except _LongStep:
+                at = max(at, passed[-1][0] + b"\0") if passed else at
+                found = [*islice(_forwards(self._rows, at, _ENTRIES_END), 1)]
+                at = found[0][0] + b"\0" if found else _ENTRIES_END
+                passed.extend(found)
+                if len(passed) < sparse_ranges.RANGE_ROWS_MAX:
+                    self._cache(SparseRange(start, at, [*passed]))
+                yield from (row for row in found if row[0] < end)
+
+    def _entries_backwards(self, start: bytes, end: bytes) -> Iterator[Row]:
+        """The mirror image of `_entries`."""
+        at, passed = end, deque[Row](maxlen=sparse_ranges.RANGE_ROWS_MAX)
+        while at > start:
+            cached = self._use_first(each for each in self._ranges if each.start < at <= each.end)
+            rows = reversed(cached.between(start, at)) if cached else _backwards(self._short_steps, start, at)
+            try:
+                for row in rows:
+                    passed.append(row)
+                    yield row
+                at = cached.start if cached else start
+            except _LongStep:
+                at = min(at, passed[-1][0]) if passed else at
+                found = [*islice(_backwards(self._rows, _ENTRIES_START, at), 1)]
+                at = found[0][0] if found else _ENTRIES_START
+                passed.extend(found)
+                if len(passed) < sparse_ranges.RANGE_ROWS_MAX:
+                    self._cache(SparseRange(at, end, [*reversed(passed)]))
+                yield from (row for row in found if row[0] >= start)
+
+    def _use_first(self, ranges: Iterator[SparseRange]) -> SparseRange | None:
+        if (first := next(ranges, None)) is not None:
+            with self._lock:
+                self._sparse.note_use(first)
+        return first
+
+    def _cache(self, found: SparseRange) -> None:
+        self._ranges = found.added_to(self._ranges)
+        with self._lock:
+            self._sparse.add(found, self._version)
 
 
 class RaftRows:
@@ -831,4 +954,4 @@ class RaftRows:
 
     def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with start <= key < end, in key order."""
-        return FrozenRows(self._family.iter()).scan(start, end)
+        return Cursor(self._family, end).scan(start)

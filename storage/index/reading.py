@@ -9,6 +9,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterator
 from heapq import merge
+from itertools import starmap
 from typing import Literal, NamedTuple
 
 from stele.rules.index_layout import Layout
@@ -135,7 +136,8 @@ class IndexAsOf:
             high = min(high, after) if high else after
         elif after:
             low = max(low, after + b"\0")
-        stored = self._backwards(low, high) if descending else self._forwards(low, high)
+        scan = self._rows.scan_backwards if descending else self._rows.scan
+        stored = starmap(self._place, scan(self._index.prefix + low, self._end(high)))
         if (departures := self._departures) is not None:
             return merge(
                 (place for place in stored if departures.next_seq(place[1], self._seq) is None),
@@ -152,16 +154,6 @@ class IndexAsOf:
             reversed(own) if descending else own,
             reverse=descending,
         )
-
-    def _forwards(self, low: bytes, high: bytes) -> Iterator[Place]:
-        for key, row in self._rows.scan(self._index.prefix + low, self._end(high)):
-            yield self._place(key, row)
-
-    def _backwards(self, low: bytes, high: bytes) -> Iterator[Place]:
-        start, end = self._index.prefix + low, self._end(high)
-        while end > start and (found := self._rows.last(start, end)) is not None:
-            yield self._place(*found)
-            end = found[0]
 
     def _end(self, high: bytes) -> bytes:
         return self._index.prefix + high if high else keys.end_of(self._index.prefix)
