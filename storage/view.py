@@ -398,7 +398,7 @@ class View:
             or layout_of(known.definition.fields, then.declaration).declared != known.layout.declared
         ):
             return False  # The values had other types then, and with them another order.
-        departures = departures_of(self._state, now, known, self.seq)
+        departures = departures_of(self._disk, now, known, self.seq)
         cost = departures.extend(self._disk, now, known, self.seq, cost_max)
         if not departures.covers(now, self.seq):
             return False if departures.is_full else cost

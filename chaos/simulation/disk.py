@@ -98,6 +98,11 @@ class OrderedRows:
         found = self._keys[place - 1]
         return found, self._values[found]
 
+    def scan_backwards(self, start: bytes, end: bytes, /) -> Iterator[Row]:
+        while (row := self.last(start, end)) is not None:
+            yield row
+            end = row[0]
+
     def change(self, kind: int, first: bytes, second: bytes) -> None:
         if kind == PUT:
             if first not in self._values:

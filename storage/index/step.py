@@ -93,7 +93,7 @@ class IndexStep:
     def __init__(self, disk: Disk, batch: Batch) -> None:
         self._disk = disk
         self._batch = batch
-        self._cursor: Cursor | None = None
+        self._cursors: dict[bytes, Cursor] = {}
         self._holders: dict[bytes, str] = {}
         """For unique indexes: maps prefix + values to the key of their document; "" if free."""
         self._emptied: set[bytes] = set()
@@ -134,10 +134,10 @@ class IndexStep:
             return known
         if index.prefix in self._emptied:
             return ""
-        if self._cursor is None:
-            self._cursor = self._disk.cursor(keys.BEHIND_ALL)
+        if index.prefix not in self._cursors:
+            self._cursors[index.prefix] = self._disk.cursor(keys.end_of(index.prefix))
         # No encoded values are a prefix of others, so the first row decides.
-        found = self._cursor.seek(start)
+        found = self._cursors[index.prefix].seek(start)
         return found[0][len(start) :].decode() if found is not None and found[0].startswith(start) else ""
 
     def add(self, index: Index, values: bytes, key: str) -> None:
