@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 FINDINGS_MAX = 1_000
+PROGRESS_EVERY_ROWS = 4_096
+
+_Row = TypeVar("_Row")
 
 Progress = Callable[[str, int, int], None]
 """Called with (what is being checked, how much is done, how much there is)."""
@@ -14,6 +17,16 @@ Progress = Callable[[str, int, int], None]
 
 def no_progress(_what: str, _done: int, _total: int) -> None:
     """Progress that goes nowhere."""
+
+
+def with_progress(found: Iterable[_Row], progress: Progress, what: str, expected: int) -> Iterator[_Row]:
+    """Yield the rows of `found`, and report how many are done. `expected` may be an estimate."""
+    done = 0
+    for done, row in enumerate(found, 1):
+        yield row
+        if done % PROGRESS_EVERY_ROWS == 0:
+            progress(what, done, max(done, expected))
+    progress(what, done, done)
 
 
 STORE_FORMAT_PLACE = "store format"

@@ -26,14 +26,17 @@ from storage.check.findings import (
     FsckReport,
     Progress,
     no_progress,
+    with_progress,
 )
 from storage.check.fsck_indexes import check_indexes
 from storage.check.fsck_journal import JournalCheck, check_journal
-from storage.check.fsck_records import check_records
+from storage.check.fsck_records import check_records, stored_uses
 from storage.check.fsck_revisions import check_revisions
+from storage.check.fsck_scratch import scratch_rows
 from storage.check.fsck_sorted import SortedRevisions
-from storage.check.fsck_state import ReplayedState, scratch_rows
+from storage.check.fsck_state import ReplayedState
 from storage.engine import Engine, RaftRows, linked
+from storage.erased_ranges import under
 from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreDamaged, StoreInUse
 from storage.format_upgrade import FORMAT_15, ONE_WAY_FORMATS, STORE_FORMAT, why_unreadable
 from storage.sync_mark import read_mark
@@ -90,12 +93,14 @@ def check(
     database = _database_in(path)
     with _locked(database), linked(database) as links:
         try:
+            # One after the other: each open database holds the write-ahead log in memory.
+            loss, fault = _check_log(path, links, check_log)
             engine = Engine(links, read_only=True, with_log=False)
         except StorageFailed as error:
             report.add("store", str(error).replace(str(links), str(database)))
             return report
         try:
-            loss, fault = _check_log(path, links, engine, check_log)
+            engine.get(keys.APPLIED_INDEX)  # If this fails, `fault` wrongly blames the Raft log.
             if loss is not None:
                 report.add(SYNC_MARK_PLACE, loss)
             elif engine.get(keys.FORMAT) in ONE_WAY_FORMATS:
@@ -116,17 +121,15 @@ def check(
     return report
 
 
-def _check_log(
-    path: Path, links: Path, state: Engine, check_log: CheckLog | None
-) -> tuple[str | None, str | None]:
+def _check_log(path: Path, links: Path, check_log: CheckLog | None) -> tuple[str | None, str | None]:
     """Describe lost synced writes, and damage in the Raft log; None where there is none.
 
     Raises StorageFailed.
     """
-    applied_index = int.from_bytes(state.get(keys.APPLIED_INDEX) or b"", "big")
     marked = read_mark(path)
     try:
         with closing(Engine(links, read_only=True)) as engine:
+            applied_index = int.from_bytes(engine.get(keys.APPLIED_INDEX) or b"", "big")
             loss = None if marked is None else engine.raft_rows.position().loss_since(marked)
             return loss, None if check_log is None else check_log(engine.raft_rows, applied_index)
     except StoreDamaged as error:
@@ -154,7 +157,7 @@ def check_store(engine: Engine, report: FsckReport, progress: Progress, unchecke
     """Check an open database, without the rows of the ledgers in `unchecked`. Raises StorageFailed."""
     numbers: set[int] = set()
     skipped: list[bytes] = []
-    for key, value in engine.scan(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
+    for key, value in engine.walk(keys.LEDGERS, keys.end_of(keys.LEDGERS)):
         name = key[len(keys.LEDGERS) :].decode(errors="replace")
         try:
             row = rows.decode_ledger(value)
@@ -173,23 +176,24 @@ def check_store(engine: Engine, report: FsckReport, progress: Progress, unchecke
     _check_deletions(engine, report, numbers)
     _check_deleted_ids(engine, report)
     # The files of the skipped rows may be damaged.
-    _check_strays((row for each in ranges_without(skipped) for row in engine.scan(*each)), report, numbers)
+    found = (row for each in ranges_without(skipped) for row in engine.walk(*each))
+    _check_strays(with_progress(found, progress, "rows", engine.rows_estimated), report, numbers)
 
 
 def _check_ledger(
     engine: Engine, report: FsckReport, progress: Progress, name: str, row: rows.LedgerRow
 ) -> None:
-    def sorting(count: int) -> None:
-        progress(f"{name}: sorting", count, count)
-
+    expected = sum(each.revisions for each in stored_uses(engine, keys.of_ledger(b"U", row.number)))
     try:
+        stored = engine.walk(*under(keys.of_ledger(b"D", row.number)))
         with (
-            closing(SortedRevisions(engine, row.number, sorting)) as revisions,
+            closing(
+                SortedRevisions(with_progress(stored, progress, f"{name}: sorting", expected))
+            ) as revisions,
             scratch_rows() as scratch,
         ):
-            blocks = JournalCheck(
-                engine, report, name, row, ReplayedState(engine, report, name, row, scratch)
-            )
+            state = ReplayedState(engine, report, name, row, scratch)
+            blocks = JournalCheck(engine, report, name, row, state, scratch)
             blocks.sorted_revisions = revisions
             check_ledger(blocks, progress)
     except StorageFailed as error:
@@ -204,8 +208,9 @@ def check_ledger(blocks: JournalCheck, progress: Progress) -> None:
     """Run all passes over a whole ledger. Raises StorageFailed."""
     engine, report, name, row = blocks.engine, blocks.report, blocks.name, blocks.row
     journal = check_journal(blocks, progress)
-    check_revisions(engine, report, progress, name, row.number, journal)
-    check_records(engine, report, name, row.number, journal)
+    check_revisions(blocks, progress)
+    check_records(engine, report, progress, name, row.number, journal)
+    blocks.erasures.check_rows(engine, report, name)
     check_indexes(engine, report, progress, name, row)
 
 
@@ -224,7 +229,7 @@ def _check_deletions(engine: Engine, report: FsckReport, numbers: set[int]) -> N
     """Checks the rows of deleted ledgers that this node has not cleared yet."""
     stored_index, stored_next = engine.get(keys.APPLIED_INDEX), engine.get(keys.NEXT_LEDGER)
     applied, next_ledger = (int.from_bytes(each or b"", "big") for each in (stored_index, stored_next))
-    for key, value in engine.scan(keys.DELETIONS, keys.end_of(keys.DELETIONS)):
+    for key, value in engine.walk(keys.DELETIONS, keys.end_of(keys.DELETIONS)):
         number = keys.ledger_of(key)
         where = f"deleted ledger {number}"
         try:
@@ -245,7 +250,7 @@ def _check_deleted_ids(engine: Engine, report: FsckReport) -> None:
 
     A stray byte would hide the ids that are appended later, and new ledgers could take them.
     """
-    for key, ids in engine.scan(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS)):
+    for key, ids in engine.walk(keys.DROPPED_LEDGERS, keys.end_of(keys.DROPPED_LEDGERS)):
         if len(ids) % rows.LEDGER_ID_SIZE_BYTES:
             name = key.removeprefix(keys.DROPPED_LEDGERS).decode(errors="replace")
             report.add(f"deleted ledgers {name!r}", f"{len(ids)} bytes are not a list of ids")

@@ -12,7 +12,8 @@ import msgspec
 from stele.rules.errors import RuleBroken
 from storage import keys, rows
 from storage.apply.index_writes import entries_of
-from storage.check.findings import FsckReport, Progress
+from storage.check.findings import FsckReport, Progress, with_progress
+from storage.check.fsck_records import stored_uses
 from storage.check.fsck_trees import NO_INDEXES, SoundIndexes, check_trees
 from storage.engine import Engine
 from storage.errors import InvariantBroken, StorageFailed
@@ -20,8 +21,6 @@ from storage.index import change_log
 from storage.index.definition import Index, decode_progress
 from storage.index.step import entry_row, values_size_bytes
 from storage.ledger_state import CATALOGUE_NUMBER, TableState, catalogue_table
-
-PROGRESS_EVERY_DOCUMENTS = 4_096
 
 
 def check_indexes(
@@ -47,7 +46,7 @@ def check_indexes(
 def indexed_tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableState]:
     """Yields the tables with indexes, and the system tables, which may store index roots."""
     prefix = keys.current_of_table(ledger.number, CATALOGUE_NUMBER)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    for key, value in engine.walk(prefix, keys.end_of(prefix)):
         try:
             name = key[len(prefix) :].decode()
             table = catalogue_table(engine, ledger, name, rows.decode_current(value))
@@ -93,10 +92,17 @@ class _Table:
         for index in indexes:
             if index.progress.state == "building" and index.progress.after:
                 self._check_documents([index], index.progress.after.encode() + b"\0")
-            stored = sum(1 for _ in self._engine.scan(index.prefix, keys.end_of(index.prefix)))
+            stored = sum(1 for _ in self._engine.walk(index.prefix, keys.end_of(index.prefix)))
             # A ready index has one entry per document. With the right count, none can be wrong.
             if index not in ready or stored != documents:
                 self._check_entries(index)
+
+    def _reported(
+        self, documents: Iterator[tuple[bytes, bytes]], indexes: Sequence[Index]
+    ) -> Iterator[tuple[bytes, bytes]]:
+        uses = stored_uses(self._engine, keys.table_use(indexes[0].ledger, self._table.number))
+        what = f"{self._name}: indexes of {self._table.name}"
+        return with_progress(documents, self._progress, what, sum(each.documents for each in uses))
 
     def _are_sound(self, indexes: Sequence[Index]) -> bool:
         """Whether the stored index entries match the table's documents.
@@ -109,27 +115,23 @@ class _Table:
         def hashed(key: bytes, value: bytes) -> int:
             return int.from_bytes(hashlib.blake2b(b"%b%d %b%b" % (secret, len(key), key, value)).digest())
 
-        balance = count = 0
+        balance = 0
         try:
-            for document, revision in self._newest_puts():
+            for document, revision in self._reported(self._newest_puts(), indexes):
                 for index, values in zip(indexes, entries_of(indexes, revision), strict=True):
                     balance += hashed(index.prefix + values + document, entry_row(values))
-                count += 1
-                if count % PROGRESS_EVERY_DOCUMENTS == 0:
-                    self._progress(f"{self._name}: indexes of {self._table.name}", count, count)
             for index in indexes:
                 balance -= sum(
-                    hashed(*row) for row in self._engine.scan(index.prefix, keys.end_of(index.prefix))
+                    hashed(*row) for row in self._engine.walk(index.prefix, keys.end_of(index.prefix))
                 )
         except (msgspec.MsgspecError, ValueError, StorageFailed):
             return False  # The comparison of single entries meets the fault again.
-        self._progress(f"{self._name}: indexes of {self._table.name}", count, count)
         return balance == 0
 
     def _newest_puts(self) -> Iterator[tuple[bytes, bytes]]:
         """The key and the newest revision of each present document. Raises ValueError."""
         prefix, previous = self._table.revisions_prefix, None
-        for key, revision in self._engine.scan(prefix, keys.end_of(prefix)):
+        for key, revision in self._engine.walk(prefix, keys.end_of(prefix)):
             document = key[len(prefix) : -keys.REVISION_SUFFIX_SIZE_BYTES - 1]
             if document != previous and rows.decode_revision(revision).current_op == rows.OP_NUMBERS["put"]:
                 yield document, revision
@@ -138,7 +140,7 @@ class _Table:
     def _check_documents(self, indexes: Sequence[Index], before: bytes = keys.BEHIND_ALL) -> int:
         """Checks the index entries of each document whose key is below `before`; counts those documents."""
         count, prefix = 0, self._table.current_prefix
-        for key, value in self._engine.scan(prefix, prefix + before):
+        for key, value in self._reported(self._engine.walk(prefix, prefix + before), indexes):
             document = key[len(prefix) :]
             try:
                 expected = self._entries(indexes, document, value)
@@ -153,9 +155,6 @@ class _Table:
                 self._report.compare(
                     where, self._engine.get(index.prefix + values + document), entry_row(values)
                 )
-            if count % PROGRESS_EVERY_DOCUMENTS == 0:
-                self._progress(f"{self._name}: indexes of {self._table.name}", count, count)
-        self._progress(f"{self._name}: indexes of {self._table.name}", count, count)
         return count
 
     def _entries(
@@ -176,7 +175,7 @@ class _Table:
 
     def _check_entries(self, index: Index) -> None:
         """Checks that no entry differs from its document."""
-        for key, value in self._engine.scan(index.prefix, keys.end_of(index.prefix)):
+        for key, value in self._engine.walk(index.prefix, keys.end_of(index.prefix)):
             place = key[len(index.prefix) :]
             values, document = place[: values_size_bytes(value)], place[values_size_bytes(value) :]
             current = self._engine.get(self._table.current_prefix + document)
@@ -213,7 +212,7 @@ def _check_strays(
             row = cursor.seek(keys.end_of(row[0][: keys.INDEX_PREFIX_SIZE_BYTES]))
     tables = {table for table, _ in known}
     prefix = keys.of_ledger(b"H", number)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    for key, value in engine.walk(prefix, keys.end_of(prefix)):
         _, table, seq = keys.index_of(key)
         try:
             change_log.decode(value)

@@ -3,28 +3,32 @@
 from __future__ import annotations
 
 import hashlib
-from collections import Counter
+from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Protocol
 
 import msgspec
 
 from stele.format.block import Header, parse_header
 from stele.format.canonical import is_json_object
-from stele.format.erasure import parse_erasure
+from stele.format.erasure import Erasure, parse_erasure
 from stele.format.errors import FormatError
 from stele.format.merkle import leaf_hash, root_of_leaves
 from stele.format.names import table_number
 from stele.format.times import parse_time
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
-from storage.check.fsck_sorted import PROGRESS_EVERY_REVISIONS, SortedRevisions, revision_digest
+from storage.check.fsck_erasures import SeenErasures
+from storage.check.fsck_scratch import ScratchRows
+from storage.check.fsck_sorted import SortedRevisions, revision_digest
 from storage.engine import Engine
-from storage.journal.blocks import decode_leaf
+from storage.journal.blocks import Leaf, decode_leaf
 from storage.journal.tree import JournalTree
 from storage.ledger_state import LedgerState
 
 PROGRESS_EVERY_BLOCKS = 256
+PROGRESS_EVERY_REVISIONS = 4_096
 
 
 @dataclass
@@ -41,14 +45,11 @@ class CheckedJournal:
 
     blocks_size_bytes: int = 0
 
-    erased: dict[tuple[str, str], dict[int, int]] = field(default_factory=dict)
-    """Revisions erased by a block not yet checked: (table id, key) -> version -> erasing block."""
+    count_erased_earlier: Callable[[int, Erasure], int] | None = None
+    """Counts the revisions that an erasure block has erased in the blocks that the check skips."""
 
-    erased_earlier: Counter[int] = field(default_factory=Counter)
-    """By erasure block: how many revisions it has erased in the blocks that the check skips."""
-
-    erasures: dict[int, tuple[int, str]] = field(default_factory=dict)
-    """Erasure blocks, with the number of the table and the key of the document that they name."""
+    covers_all_revisions: bool = False
+    """Whether each stored revision is known to have its leaf in a block."""
 
 
 class StateCheck(Protocol):
@@ -63,7 +64,13 @@ class JournalCheck:
     """Checks a ledger's blocks in order, each against the hash and time of the previous block."""
 
     def __init__(
-        self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow, state: StateCheck
+        self,
+        engine: Engine,
+        report: FsckReport,
+        name: str,
+        row: rows.LedgerRow,
+        state: StateCheck,
+        scratch: ScratchRows,
     ) -> None:
         self.engine = engine
         self.report = report
@@ -73,11 +80,11 @@ class JournalCheck:
         self.last_at = 0
         self.corrections: tuple[tuple[int, int], ...] = ()
         self.state = state
-        tiles: dict[tuple[int, int], bytes] = {}
-        self.tiles = tiles
+        self.scratch = scratch
+        self.erasures = SeenErasures(scratch, row.number)
         self.first_seq = 0
         self.sorted_revisions: SortedRevisions | None = None
-        self.result = CheckedJournal(JournalTree(lambda level, index: tiles[level, index]))
+        self.result = CheckedJournal(JournalTree(partial(_recomputed_tile, engine, scratch, row.number)))
 
     def continue_after(self, known: CheckedJournal, state: LedgerState) -> None:
         """Start the check after the last block of `state`. `known` has the results up to there."""
@@ -124,7 +131,6 @@ class JournalCheck:
         self.prev = hashed
         self.report.blocks += 1
         for level, index, tile in self.result.tree.append(hashed):
-            self.tiles[level, index] = tile
             self.result.tiles += 1
             self._check_tile(level, index, tile)
         if header is not None and header.kind == "seal":
@@ -135,7 +141,11 @@ class JournalCheck:
     def _check_tile(self, level: int, index: int, tile: bytes) -> None:
         where = f"ledger {self.name!r} tile {index} of level {level}"
         self.report.tiles += 1
-        self.report.compare(where, self.engine.get(keys.tile(self.row.number, level, index)), tile)
+        key = keys.tile(self.row.number, level, index)
+        stored = self.engine.get(key)
+        self.report.compare(where, stored, tile)
+        if stored != tile:
+            self.scratch.put(key, tile)
 
     def _check_header(self, where: str, seq: int, block: rows.StoredBlock) -> Header | None:
         """Check a header against its block and the previous block. Returns it, or None if unparsable."""
@@ -207,15 +217,10 @@ class JournalCheck:
             return
         use = self.result.uses.get(number, rows.TableUse())
         self.result.uses[number] = use._replace(last_seq=seq)
-        self.result.erasures[seq] = number, erasure.key
-        rows_erased = self.result.erased.get((erasure.table, erasure.key), {})
-        named = [version for version, by in rows_erased.items() if by == seq and erasure.names(version)]
-        for version in named:
-            del rows_erased[version]
         wanted = sum(last - first + 1 for first, last in erasure.versions)
-        if not rows_erased:
-            self.result.erased.pop((erasure.table, erasure.key), None)
-        gone = len(named) + self.result.erased_earlier.pop(seq, 0)
+        gone = self.erasures.add_block(seq, erasure)
+        if self.result.count_erased_earlier is not None:
+            gone += self.result.count_erased_earlier(seq, erasure)
         if gone != wanted:
             self.report.add(where, f"it erased {wanted} revisions, but the content of {gone} is gone")
 
@@ -224,14 +229,11 @@ class JournalCheck:
 
         Erasures in blocks that an unfinished import still awaits are allowed.
         """
-        left = sum(map(len, self.result.erased.values()))
-        if self.row.importing and left <= self.row.awaited:
+        if self.row.importing and self.erasures.count_unaccounted() <= self.row.awaited:
             return  # Imported blocks may name the wrong erasure. Such an import cannot be finished.
         awaited = range(self.result.tree.size, self.row.awaits + 1) if self.row.importing else range(0)
-        for (table, key), versions in self.result.erased.items():
-            for version, seq in versions.items():
-                if seq in awaited:
-                    continue
+        for table, key, version, seq in self.erasures.unaccounted():
+            if seq not in awaited:
                 self.report.add(
                     f"ledger {self.name!r} document {key!r} of {table!r}, version {version}",
                     f"its content is gone, but block {seq} did not erase it",
@@ -263,11 +265,17 @@ class JournalCheck:
         except (msgspec.MsgspecError, ValueError) as error:
             self.report.add(where, f"its leaf is unreadable: {error}")
             return
-        use = self.result.uses.get(number, rows.TableUse())
-        self.result.uses[number] = use._replace(last_seq=header.seq, revisions=use.revisions + 1)
         self.state.put(leaf.table, leaf.key, leaf.version, header.seq, leaf_hash(encoded))
         where = f"{where} (document {leaf.key!r} of {leaf.table!r}, version {leaf.version})"
-        stem = keys.revisions_of_table(self.row.number, number) + leaf.key.encode() + b"\0"
+        size_bytes = self._check_revision(where, header, at, index, leaf, number)
+        use = self.result.uses.get(number) or rows.TableUse()
+        self.result.uses[number] = rows.TableUse(
+            header.seq, use.documents, use.revisions + 1, use.size_bytes + size_bytes
+        )
+
+    def _check_revision(self, where: str, header: Header, at: int, index: int, leaf: Leaf, table: int) -> int:
+        """Compares a revision's row with its leaf. Returns the size of the stored payload."""
+        stem = keys.revisions_of_table(self.row.number, table) + leaf.key.encode() + b"\0"
         suffix = keys.revision_suffix(header.seq, index)
         op = rows.OP_NUMBERS.get(leaf.op, 0xFF)
         tx = bytes.fromhex(header.tx)
@@ -287,23 +295,18 @@ class JournalCheck:
             digest = revision_digest(stem + suffix, blank[:-32], leaf.commitment)
             size_bytes = self.sorted_revisions.payload_size_bytes(suffix, digest)
             if size_bytes is not None:
-                use = self.result.uses[number]
-                self.result.uses[number] = use._replace(size_bytes=use.size_bytes + size_bytes)
-                return
+                return size_bytes
         stored = self.engine.get(stem + suffix)
         if stored is None:
             self.report.add(where, "its row is missing")
-            return
+            return 0
         try:
             revision = rows.decode_revision(stored)
         except ValueError as error:
             self.report.add(where, f"its row is unreadable: {error}")
-            return
-        use = self.result.uses[number]
-        self.result.uses[number] = use._replace(size_bytes=use.size_bytes + len(revision.payload))
+            return 0
         if revision.erased_by is not None:
-            versions = self.result.erased.setdefault((leaf.table, leaf.key), {})
-            versions[leaf.version] = revision.erased_by
+            self.erasures.add_revision(leaf, revision.erased_by)
         elif hashlib.sha256(revision.salt + revision.payload).hexdigest() != leaf.commitment:
             self.report.add(where, "salt and payload are not what its leaf commits to")
         elif not (is_json_object(revision.payload) if leaf.op == "put" else not revision.payload):
@@ -323,6 +326,13 @@ class JournalCheck:
         if revision.erased_by is not None:
             expected = rows.erased_revision(expected, revision.erased_by)
         self.report.compare(where, stored, expected)
+        return len(revision.payload)
+
+
+def _recomputed_tile(engine: Engine, scratch: ScratchRows, number: int, level: int, index: int) -> bytes:
+    """A tile that was compared with its row. `scratch` has the tiles whose rows are wrong or missing."""
+    key = keys.tile(number, level, index)
+    return scratch.get(key) or engine.get(key) or b""
 
 
 def check_journal(blocks: JournalCheck, progress: Progress) -> CheckedJournal:
@@ -331,6 +341,8 @@ def check_journal(blocks: JournalCheck, progress: Progress) -> CheckedJournal:
     end = blocks.check_to_end(progress)
     if end is None:
         return result
+    if blocks.sorted_revisions is not None and not report.findings:
+        result.covers_all_revisions = blocks.sorted_revisions.row_count == result.revisions
     if result.tree.size:
         report.last_blocks[name] = end.size - 1, end.head.hex()
         report.roots[name] = result.tree.root(result.tree.size).hex()
@@ -358,6 +370,6 @@ def _count_rows(
 ) -> None:
     """Report an error unless a ledger has `expected` rows of a kind, the count derived from its journal."""
     prefix = keys.of_ledger(kind, number)
-    count = sum(1 for _ in engine.scan(prefix, keys.end_of(prefix)))
+    count = sum(1 for _ in engine.walk(prefix, keys.end_of(prefix)))
     if count != expected:
         report.add(f"ledger {name!r} {what}", f"{count} rows are stored, but the journal makes {expected}")

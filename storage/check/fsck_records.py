@@ -4,30 +4,29 @@ from __future__ import annotations
 
 import base64
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from storage import keys, rows
 from storage.approval_requests import decode_request
-from storage.check.findings import FsckReport
+from storage.check.findings import PROGRESS_EVERY_ROWS, FsckReport, Progress, with_progress
 from storage.check.fsck_journal import CheckedJournal
 from storage.engine import Engine
-from storage.errors import InvariantBroken
+from storage.errors import InvariantBroken, StorageFailed
 from storage.ledger_state import idempotency_key_of, stored_block
 
 
 def check_records(
-    engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal
+    engine: Engine, report: FsckReport, progress: Progress, name: str, number: int, journal: CheckedJournal
 ) -> None:
     """Checks a ledger's idempotency records, transaction ids, checkpoints and other bookkeeping rows."""
-    prefix = keys.of_ledger(b"I", number)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
-        check_first_answer(engine, report, name, key, value)
+    _check_first_answers(engine, report, progress, name, number)
     _check_transactions(engine, report, name, number, journal)
-    _check_checkpoints(engine, report, name, number, journal)
-    _check_cosignatures(engine, report, name, number)
+    _check_checkpoints(engine, report, progress, name, number, journal)
+    _check_cosignatures(engine, report, progress, name, number, journal)
     check_sent_records(engine, report, name, number, journal)
 
 
@@ -38,19 +37,17 @@ def check_sent_records(
     number: int,
     journal: CheckedJournal,
     own: Engine | None = None,
-    first_seq: int = 0,
 ) -> None:
     """Checks that the bookkeeping rows that a node adopts from a snapshot are readable and consistent.
 
-    Covers table statistics, bulk load progress, transactions without a block, approval requests and erasures,
-    but not idempotency records. `own` is that node's database, which has the blocks before `first_seq`.
+    Covers table statistics, bulk load progress, transactions without a block and approval requests, but not
+    idempotency records. `own` is that node's database.
     """
     _check_use(engine, report, name, number, journal)
     _check_line_runs(engine, report, name, number, own)
     _check_ring(engine, report, name, number)
     _check_decodes(engine, report, name, number, b"F", "transaction without a block", rows.decode_unwritten)
     _check_decodes(engine, report, name, number, b"A", "request for approvals", decode_request)
-    _check_erasures(engine, report, name, number, journal, first_seq)
 
 
 def _check_use(engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal) -> None:
@@ -58,10 +55,30 @@ def _check_use(engine: Engine, report: FsckReport, name: str, number: int, journ
         where = f"ledger {name!r} use of table {table}"
         report.compare(where, engine.get(keys.table_use(number, table)), rows.encode_table_use(*use))
     prefix = keys.of_ledger(b"U", number)
-    for key, _ in engine.scan(prefix, keys.end_of(prefix)):
+    for key, _ in engine.walk(prefix, keys.end_of(prefix)):
         table = int.from_bytes(key[len(prefix) :], "big")
         if table not in journal.uses or key != keys.table_use(number, table):
             report.add(f"ledger {name!r} use of table {table}", "no block has written to that table")
+
+
+def stored_uses(engine: Engine, prefix: bytes) -> Iterator[rows.TableUse]:
+    """The unchecked statistics of the tables under a key prefix, to estimate the work of a pass."""
+    with suppress(struct.error, StorageFailed):  # `_check_use` meets the damage again.
+        for _, row in engine.walk(prefix, keys.end_of(prefix)):
+            yield rows.decode_table_use(row)
+
+
+def _check_first_answers(
+    engine: Engine, report: FsckReport, progress: Progress, name: str, number: int
+) -> None:
+    prefix = keys.of_ledger(b"I", number)
+    for done, (key, value) in enumerate(engine.walk(prefix, keys.end_of(prefix)), 1):
+        check_first_answer(engine, report, name, key, value)
+        if done % PROGRESS_EVERY_ROWS == 0:
+            # The rows are in the order of hashes, so a hash tells which share of them is done.
+            key_hash = key[len(prefix) :]
+            expected = done * 256 ** len(key_hash) // (int.from_bytes(key_hash) + 1)
+            progress(f"{name}: idempotency keys", done, min(expected, max(done, engine.rows_estimated)))
 
 
 def check_first_answer(engine: Engine, report: FsckReport, name: str, key: bytes, value: bytes) -> None:
@@ -83,7 +100,7 @@ def _check_line_runs(engine: Engine, report: FsckReport, name: str, number: int,
     """Checks that a bulk load's committed line ranges do not overlap, and point into blocks that it made."""
     prefix = keys.of_ledger(b"N", number)
     free_from = b"", 0
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    for key, value in engine.walk(prefix, keys.end_of(prefix)):
         key_hash = key[len(prefix) : -8]
         where = f"ledger {name!r} bulk stream {key_hash.hex()} line {keys.first_line_of(key)}"
         try:
@@ -120,7 +137,7 @@ def _check_transactions(
     engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal
 ) -> None:
     prefix = keys.of_ledger(b"X", number)
-    count = sum(1 for _ in engine.scan(prefix, keys.end_of(prefix)))
+    count = sum(1 for _ in engine.walk(prefix, keys.end_of(prefix)))
     if count != journal.transactions:
         report.add(
             f"ledger {name!r} transaction rows",
@@ -138,7 +155,7 @@ def _check_ring(engine: Engine, report: FsckReport, name: str, number: int) -> N
         return
     prefix = keys.of_ledger(b"R", number)
     stored: list[int] = []
-    for key, tx in engine.scan(prefix, keys.end_of(prefix)):
+    for key, tx in engine.walk(prefix, keys.end_of(prefix)):
         stored.append(int.from_bytes(key[len(prefix) :], "big"))
         # Two refusals can have one id. Evicting the older one from the ring deletes the outcome of both.
         if not end.refusals_from and engine.get(keys.unwritten(number, tx)) is None:
@@ -162,7 +179,7 @@ def _check_decodes(
     decode: Callable[[bytes], Any],
 ) -> None:
     prefix = keys.of_ledger(kind, number)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    for key, value in engine.walk(prefix, keys.end_of(prefix)):
         try:
             decode(value)
         except msgspec.MsgspecError as error:
@@ -170,11 +187,12 @@ def _check_decodes(
 
 
 def _check_checkpoints(
-    engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal
+    engine: Engine, report: FsckReport, progress: Progress, name: str, number: int, journal: CheckedJournal
 ) -> None:
     """A kept checkpoint must state the size it is kept under and the root recomputed for it."""
     prefix = keys.of_ledger(b"K", number)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    stored = engine.walk(prefix, keys.end_of(prefix))
+    for key, value in with_progress(stored, progress, f"{name}: checkpoints", journal.seals):
         size = int.from_bytes(key[len(prefix) :], "big")
         where = f"ledger {name!r} checkpoint of size {size}"
         if not 0 < size <= journal.tree.size:
@@ -186,11 +204,15 @@ def _check_checkpoints(
             report.add(where, "its size or root is not the one recomputed from the journal")
 
 
-def _check_cosignatures(engine: Engine, report: FsckReport, name: str, number: int) -> None:
+def _check_cosignatures(
+    engine: Engine, report: FsckReport, progress: Progress, name: str, number: int, journal: CheckedJournal
+) -> None:
     """A cosignature must be on a stored checkpoint, and by the cosigner that its key names."""
     prefix = keys.of_ledger(b"Q", number)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    for done, (key, value) in enumerate(engine.walk(prefix, keys.end_of(prefix)), 1):
         size = keys.size_of(key)
+        if done % PROGRESS_EVERY_ROWS == 0:
+            progress(f"{name}: cosignatures", min(size, journal.tree.size), journal.tree.size)
         where = f"ledger {name!r} cosignature of size {size}"
         if engine.get(keys.checkpoint(number, size)) is None:
             report.add(where, "there is no checkpoint of that size")
@@ -202,28 +224,3 @@ def _check_cosignatures(engine: Engine, report: FsckReport, name: str, number: i
             fits = False
         if not fits:
             report.add(where, "it is not a signature line of the key that its row names")
-
-
-def _check_erasures(
-    engine: Engine, report: FsckReport, name: str, number: int, journal: CheckedJournal, first_seq: int
-) -> None:
-    """Checks that erasure blocks and their cleanup rows match. Ignores the node-local cleanup progress."""
-    prefix = keys.of_ledger(b"E", number)
-    stored: dict[int, tuple[int, str]] = {}
-    start = keys.erasure(number, first_seq) if first_seq else prefix
-    for key, value in engine.scan(start, keys.end_of(prefix)):
-        seq = int.from_bytes(key[len(prefix) :], "big")
-        try:
-            row = rows.decode_erasure(value)
-        except msgspec.MsgspecError as error:
-            report.add(f"ledger {name!r} erasure {seq}", f"the row is unreadable: {error}")
-            continue
-        if len(key) != len(prefix) + rows.U64.size:
-            report.add(f"ledger {name!r} erasure {seq}", f"its key is {key.hex()}")
-        stored[seq] = row.table, row.key
-    for seq in sorted(stored.keys() | journal.erasures.keys()):
-        if stored.get(seq) != journal.erasures.get(seq):
-            report.add(
-                f"ledger {name!r} erasure {seq}",
-                f"its row names {stored.get(seq)}, but the journal {journal.erasures.get(seq)}",
-            )

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
-from functools import lru_cache
+from functools import lru_cache, partial
 
 from storage import keys, rows
-from storage.check.findings import FsckReport, Progress
-from storage.check.fsck_journal import CheckedJournal
+from storage.check.findings import FsckReport, Progress, with_progress
+from storage.check.fsck_journal import CheckedJournal, JournalCheck
+from storage.check.fsck_scratch import ScratchRows
 from storage.engine import Engine
 from storage.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.ledger_state import stored_block
 
-PROGRESS_EVERY_ROWS = 4_096
+COUNTS_IN_MEMORY_MAX = 10_000
+"""The number of counts of erased contents at which a check writes them out."""
 BLOCKS_KNOWN_MAX = 65_536
 """The maximum number of blocks in the cache of revision counts per block."""
+
+
+def _count_leaves(engine: Engine, number: int, seq: int) -> int:
+    try:
+        return len(stored_block(engine, number, seq).leaf_ends)
+    except InvariantBroken:
+        return 0
 
 
 class _Documents:
@@ -33,9 +42,9 @@ class _Documents:
         self._stem = b""
         self._awaited: tuple[int, int | None] | None = None
         # A block of a bulk load is the newest of hundreds of documents.
-        self._leaves_of = lru_cache(BLOCKS_KNOWN_MAX)(self._count_leaves)
+        self._leaves_of = lru_cache(BLOCKS_KNOWN_MAX)(partial(_count_leaves, engine, number))
         prefix = keys.of_ledger(b"C", number)
-        self._current_rows = engine.scan(prefix, keys.end_of(prefix))
+        self._current_rows = engine.walk(prefix, keys.end_of(prefix))
         self._current_count = 0
 
     def _current_row(self, key: bytes) -> bytes | None:
@@ -47,9 +56,6 @@ class _Documents:
     def count_current_rows(self) -> int:
         """Count the ledger's current rows. Call once, after the last document."""
         return self._current_count + sum(1 for _ in self._current_rows)
-
-    def _count_leaves(self, seq: int) -> int:
-        return len(stored_block(self.engine, self.number, seq).leaf_ends)
 
     def where(self, stem: bytes) -> str:
         table = int.from_bytes(stem[5:13], "big")
@@ -92,11 +98,7 @@ class _Documents:
         if use is not None and newest.current_op == rows.OP_NUMBERS["put"]:
             self.journal.uses[table] = use._replace(documents=use.documents + 1)
         where = f"{self.where(stem)} current row"
-        try:
-            leaves = self._leaves_of(seq)
-        except InvariantBroken:
-            leaves = 0
-        if leaf_index >= leaves:
+        if not self.journal.covers_all_revisions and leaf_index >= self._leaves_of(seq):
             self.report.add(
                 self.where(stem), f"its newest revision is in block {seq}, which has no such leaf"
             )
@@ -105,20 +107,21 @@ class _Documents:
         self.report.compare(where, self._current_row(current_key), expected)
 
 
-def check_revisions(
-    engine: Engine, report: FsckReport, progress: Progress, name: str, number: int, journal: CheckedJournal
-) -> None:
+def check_revisions(blocks: JournalCheck, progress: Progress) -> None:
     """Checks a ledger's revision rows against the journal, and each document's newest-revision pointer."""
+    engine, report, name, number = blocks.engine, blocks.report, blocks.name, blocks.row.number
+    journal, scratch = blocks.result, blocks.scratch
     documents = _Documents(engine, report, name, number, journal)
     count = 0
     prefix = keys.of_ledger(b"D", number)
-    for key, value in engine.scan(prefix, keys.end_of(prefix)):
+    stored = engine.walk(prefix, keys.end_of(prefix))
+    for key, value in with_progress(stored, progress, f"{name}: revisions", journal.revisions):
         documents.check(key, value)
         count += 1
-        if count % PROGRESS_EVERY_ROWS == 0:
-            progress(f"{name}: revisions", count, journal.revisions)
+        if len(documents.erased) >= COUNTS_IN_MEMORY_MAX:
+            documents.erased.flush(scratch, scratch)
+    documents.erased.flush(scratch, scratch)
     documents.finish()
-    progress(f"{name}: revisions", count, max(count, journal.revisions))
     if count != journal.revisions:
         report.add(
             f"ledger {name!r} revisions", f"{count} rows are stored, but the journal has {journal.revisions}"
@@ -129,15 +132,17 @@ def check_revisions(
             f"ledger {name!r} current rows",
             f"{current_count} are stored, but there are {documents.documents} documents",
         )
-    _check_erased_counts(engine, report, name, number, documents.erased)
+    _check_erased_counts(engine, report, name, number, scratch)
 
 
 def _check_erased_counts(
-    engine: Engine, report: FsckReport, name: str, number: int, tally: ErasedTally
+    engine: Engine, report: FsckReport, name: str, number: int, scratch: ScratchRows
 ) -> None:
     where, prefix = f"ledger {name!r} counts of erased contents", keys.of_ledger(b"e", number)
-    for key, row in tally.encoded():
+    expected = 0
+    for key, row in scratch.scan(prefix, keys.end_of(prefix)):
+        expected += 1
         report.compare(f"{where} {key[len(prefix) :].hex()}", engine.get(key), row)
-    count = sum(1 for _ in engine.scan(prefix, keys.end_of(prefix)))
-    if count != len(tally):
-        report.add(where, f"{count} rows are stored, but the revisions give {len(tally)}")
+    count = sum(1 for _ in engine.walk(prefix, keys.end_of(prefix)))
+    if count != expected:
+        report.add(where, f"{count} rows are stored, but the revisions give {expected}")

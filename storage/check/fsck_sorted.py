@@ -3,15 +3,12 @@
 import hashlib
 import logging
 import sqlite3
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing
 
 from stele.format.canonical import is_json_object
 from storage import keys, rows
-from storage.engine import Engine
 from storage.errors import StorageFailed
-
-PROGRESS_EVERY_REVISIONS = 4_096
 
 _Summary = tuple[bytes, bytes, int]
 """The suffix of a revision's key, its digest, and the size of its payload."""
@@ -28,10 +25,19 @@ class SortedRevisions:
     The caller reads each revision whose digest does not match, and reports what is wrong with it.
     """
 
-    def __init__(self, engine: Engine, number: int, progress: Callable[[int], None]) -> None:
-        """`progress` is called with the number of revisions that were read."""
-        self._summaries = _in_journal_order(_in_key_order(engine, number, progress))
+    def __init__(self, stored: Iterator[tuple[bytes, bytes]]) -> None:
+        """`stored` yields all revision rows of the ledger."""
+        self.row_count: int | None = None
+        """The number of those rows; None if they could not all be read."""
+        self._summaries = _in_journal_order(_summarized(self._counted(stored)))
         self._next = next(self._summaries, None)
+
+    def _counted(self, stored: Iterator[tuple[bytes, bytes]]) -> Iterator[tuple[bytes, bytes]]:
+        count = 0
+        for row in stored:
+            count += 1
+            yield row
+        self.row_count = count
 
     def payload_size_bytes(self, suffix: bytes, digest: bytes) -> int | None:
         """The payload size of the stored revision with this digest; None if there is none.
@@ -59,11 +65,8 @@ def _in_journal_order(summaries: Iterator[_Summary]) -> Generator[_Summary, None
         logging.getLogger(__name__).warning("cannot sort the revisions, so each is read alone: %s", error)
 
 
-def _in_key_order(engine: Engine, number: int, progress: Callable[[int], None]) -> Iterator[_Summary]:
-    prefix = keys.of_ledger(b"D", number)
-    for count, (key, stored) in enumerate(engine.scan(prefix, keys.end_of(prefix)), 1):
-        if count % PROGRESS_EVERY_REVISIONS == 0:
-            progress(count)
+def _summarized(found: Iterator[tuple[bytes, bytes]]) -> Iterator[_Summary]:
+    for key, stored in found:
         try:
             revision = rows.decode_revision(stored)
         except ValueError:

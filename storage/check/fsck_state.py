@@ -2,17 +2,14 @@
 
 from __future__ import annotations
 
-import errno
-import sqlite3
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
-from pathlib import Path
-from tempfile import TemporaryDirectory
+from abc import ABC, abstractmethod
+from itertools import islice
 
 from stele.format.block import Header
 from stele.format.state_map import key_hash, pack_row
-from storage import keys, rows
+from storage import keys, limits, rows
 from storage.check.findings import FsckReport
+from storage.check.fsck_scratch import UNSEALED, ScratchRows
 from storage.disk import differences
 from storage.engine import Engine
 from storage.erased_ranges import under
@@ -20,80 +17,79 @@ from storage.errors import InvariantBroken
 from storage.format_upgrade import FORMAT_15, reading_rows
 from storage.map_conversion import build_from_old
 from storage.statemap.nodes import NodeCache, name_of
-from storage.statemap.state_map import SealedRows, StateMap
+from storage.statemap.state_map import SealedRows, StateMap, StoredNodes
+from storage.statemap.tree import StateTree
 
-_SCRATCH_CACHE_SIZE_KIB = 32 << 10
-
-
-class ScratchRows:
-    """The rows of a recomputed state map, in SQLite. They stay in memory until its cache is full."""
-
-    def __init__(self, database: sqlite3.Connection) -> None:
-        self._execute, self._execute_many = database.execute, database.executemany
-        for setting in (
-            "journal_mode = OFF",
-            "synchronous = OFF",
-            f"cache_size = -{_SCRATCH_CACHE_SIZE_KIB}",
-        ):
-            self._execute(f"PRAGMA {setting}")
-        self._execute("BEGIN")
-        self._execute("CREATE TABLE nodes (key BLOB PRIMARY KEY, row BLOB) WITHOUT ROWID")
-
-    def get_many(self, wanted: list[bytes], /) -> list[bytes | None]:
-        found = (self._execute("SELECT row FROM nodes WHERE key = ?", (key,)).fetchone() for key in wanted)
-        return [each and each[0] for each in found]
-
-    def write(self, sealed: SealedRows) -> None:
-        self._execute_many("REPLACE INTO nodes VALUES (?, ?)", zip(sealed.keys, sealed.rows, strict=True))
-        self._execute_many("DELETE FROM nodes WHERE key = ?", zip(sealed.deleted))
-
-    def in_order(self) -> Iterator[tuple[bytes, bytes]]:
-        return self._execute("SELECT key, row FROM nodes ORDER BY key")
-
-    def clear(self) -> None:
-        self._execute("DELETE FROM nodes")
+_CACHE_SIZE_BYTES = 16 << 20
+"""The cache of a replayed map. Keys are hashed, so a larger cache would not help a large ledger."""
 
 
-@contextmanager
-def scratch_rows() -> Iterator[ScratchRows]:
-    """Rows in a temporary file. Raises OSError if that file fails, which says nothing about the store."""
-    with TemporaryDirectory(prefix="stele-") as folder:
-        try:
-            with closing(sqlite3.connect(Path(folder, "map"), isolation_level=None)) as database:
-                database.execute("PRAGMA page_size = 8192")  # The largest bucket needs no overflow page.
-                yield ScratchRows(database)
-        except sqlite3.OperationalError as error:
-            number = errno.ENOSPC if error.sqlite_errorcode == sqlite3.SQLITE_FULL else errno.EIO
-            raise OSError(number, f"cannot write a temporary file: {error}", folder) from error
+class ReplayedMap(ABC):
+    """Replays revisions into a state map. Memory is bounded, however far apart the seals are."""
+
+    def __init__(
+        self, ledger: rows.LedgerRow, scratch: ScratchRows, nodes: StoredNodes, tree: StateTree | None = None
+    ) -> None:
+        """`tree` is that of the map that `nodes` already has."""
+        self._ledger_id = ledger.id
+        self._scratch = scratch
+        self._unsealed: dict[bytes, bytes] = {}
+        self._has_spilled = False
+        self._cache = NodeCache(_CACHE_SIZE_BYTES)
+        self._map = StateMap(nodes, ledger.number, self._cache, tree)
+
+    @abstractmethod
+    def _write(self, sealed: SealedRows) -> None:
+        """Store rows in `nodes`."""
+
+    def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None:
+        """Add a revision, which replaces earlier ones of the same key at the next seal."""
+        hashed = key_hash(self._ledger_id, table, key)
+        self._unsealed[hashed] = pack_row(hashed, version, seq, leaf_hash)
+        if len(self._unsealed) >= limits.SEAL_STAGED_ROWS_MAX:
+            # The map cannot take them yet: if no seal follows, it must stay as it is.
+            self._scratch.put_many((UNSEALED + each, row) for each, row in sorted(self._unsealed.items()))
+            self._unsealed.clear()
+            self._has_spilled = True
+
+    def _apply_unsealed(self) -> None:
+        if self._has_spilled:
+            spilled = self._scratch.scan(*under(UNSEALED))
+            while part := [row for _, row in islice(spilled, limits.SEAL_STAGED_ROWS_MAX)]:
+                self._apply(part)
+            self._scratch.delete_range(*under(UNSEALED))
+            self._has_spilled = False
+        self._apply(list(self._unsealed.values()))
+        self._unsealed.clear()
+
+    def _apply(self, part: list[bytes]) -> None:
+        self._map.stage(part)
+        self._write(self._map.seal())
+        self._cache.evict()
 
 
-class ReplayedState:
+class ReplayedState(ReplayedMap):
     """Recomputes a ledger's state map in `scratch`, to check each seal's root and the stored rows."""
 
     def __init__(
         self, engine: Engine, report: FsckReport, name: str, row: rows.LedgerRow, scratch: ScratchRows
     ) -> None:
+        super().__init__(row, scratch, scratch)
         self._engine = engine
         self._report = report
         self._name = name
         self._row = row
-        self._scratch = scratch
-        self._unsealed: dict[bytes, bytes] = {}
-        self._cache = NodeCache(engine.cache_sizes.buckets_size_bytes)
-        self._map = StateMap(scratch, row.number, self._cache)
+        self._node_keys = under(keys.of_ledger(keys.STATE_NODES, row.number))
         self.newest: rows.Sealed | None = None
 
-    def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None:
-        """Adds a revision, which replaces earlier ones of the same key."""
-        hashed = key_hash(self._row.id, table, key)
-        self._unsealed[hashed] = pack_row(hashed, version, seq, leaf_hash)
+    def _write(self, sealed: SealedRows) -> None:
+        self._scratch.put_many(zip(sealed.keys, sealed.rows, strict=True))
+        for key in sealed.deleted:
+            self._scratch.delete(key)
 
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
         """Recomputes the state root, and compares it with a seal block's header and its stored summary."""
-        self._map.stage(list(self._unsealed.values()))
-        self._scratch.write(self._map.seal())
-        self._cache.evict()
-        self._unsealed.clear()
+        self._apply_unsealed()
         if header.state_root != self._map.root.hex():
             self._report.add(
                 f"{where} header",
@@ -123,8 +119,8 @@ class ReplayedState:
                 self._report.compare(f"{where} state map, level {level}, page {page}", stored, hashes)
 
     def _check_rows(self, where: str) -> None:
-        stored = self._engine.walk(*under(keys.of_ledger(keys.STATE_NODES, self._row.number)))
-        for key, found, expected in differences(stored, self._scratch.in_order()):
+        stored = self._engine.walk(*self._node_keys)
+        for key, found, expected in differences(stored, self._scratch.scan(*self._node_keys)):
             place = f"{where} {name_of(keys.node_of(key) or 1)}"
             if expected is None:
                 self._report.add(place, "the journal makes no such row")
@@ -134,9 +130,9 @@ class ReplayedState:
     def _check_old_map(self, where: str) -> None:
         """Checks that the buckets of a store that is not converted yet give the newest root."""
         scratch = self._scratch
-        scratch.clear()
+        scratch.delete_range(*self._node_keys)
         try:
             with reading_rows():
-                build_from_old(self._engine, self._name, self._row, scratch, scratch.write, lambda _: None)
+                build_from_old(self._engine, self._name, self._row, scratch, self._write, lambda _: None)
         except InvariantBroken as error:
             self._report.add(f"{where} state map", str(error))

@@ -119,7 +119,7 @@ def _root_documents(disk: Disk, tables: Iterable[TableState]) -> dict[tuple[str 
 
 
 def _rows_under(disk: Disk, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-    return ((key[len(prefix) :], row) for key, row in disk.scan(prefix, keys.end_of(prefix)))
+    return ((key[len(prefix) :], row) for key, row in disk.walk(prefix, keys.end_of(prefix)))
 
 
 class TreeEntries:
@@ -220,7 +220,7 @@ class _TreeCheck:
         prefix = self._index.tree_prefix
         rest = prefix + NODES if with_nodes else keys.end_of(prefix + NODES)
         ranges = (prefix, prefix + NODES), (rest, keys.end_of(prefix))
-        return sum(1 for each in ranges for _ in self._disk.scan(*each))
+        return sum(1 for each in ranges for _ in self._disk.walk(*each))
 
     def _read_newer(self, known: KnownNodes) -> None:
         """Load the old index entries of documents written since the tree was stored; count erased documents.

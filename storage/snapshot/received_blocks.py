@@ -6,13 +6,17 @@ revisions. received_journal.py then verifies the copied blocks and rows.
 
 from __future__ import annotations
 
-from stele.format.erasure import parse_erasure
+from collections.abc import Iterator
+from functools import partial
+
+from stele.format.erasure import Erasure, parse_erasure
 from stele.format.merkle import leaf_hash
 from stele.format.names import make_table_id, table_number
 from stele.format.tiles import TILE_WIDTH
 from storage import keys, rows
 from storage.check.findings import Progress
 from storage.check.fsck_journal import CheckedJournal
+from storage.check.fsck_revisions import COUNTS_IN_MEMORY_MAX
 from storage.engine import Engine
 from storage.erased_counts import ErasedTally
 from storage.erased_ranges import stem_of, under
@@ -25,7 +29,6 @@ IMPLIED_KINDS = (b"B", b"T", b"Z", b"X", b"D", b"C", b"E", b"e")
 """Key prefixes of the rows that follow from the journal, such as blocks, revisions and erasures."""
 
 _PUT = rows.OP_NUMBERS["put"]
-_COUNTS_IN_MEMORY_MAX = 10_000
 
 
 class MissedBlocks:
@@ -41,6 +44,7 @@ class MissedBlocks:
         self._writer = RowWriter(copy)
         self._erased = ErasedTally(own.number)
         self._known = CheckedJournal(new_tree(copy, own.number), blocks_size_bytes=own.blocks_size_bytes)
+        self._known.count_erased_earlier = partial(_count_erased, copy, own)
         self._known.tree.load(own.size, lambda seq: leaf_hash(stored_block(copy, own.number, seq).header))
         prefix = keys.of_ledger(b"U", own.number)
         for key, row in copy.scan(*under(prefix)):
@@ -56,7 +60,7 @@ class MissedBlocks:
         for seq in range(own.size, size):
             progress(f"{own.name}: missed blocks", seq - own.size, size - own.size)
             self._append_block(seq)
-            if len(self._erased) >= _COUNTS_IN_MEMORY_MAX:
+            if len(self._erased) >= COUNTS_IN_MEMORY_MAX:
                 self._write_counts()
         self._write_counts()
         self._writer.flush()
@@ -123,21 +127,14 @@ class MissedBlocks:
         self._writer.flush()
         if table == CATALOGUE_NUMBER or erasure.table != self._id_of_table(table):
             raise unfounded(f"ledger {self._own.name!r} block {seq}", f"it cannot erase in {erasure.table!r}")
-        stem, end = under(stem_of(number, table, erasure.key))
-        # Expiry erases the oldest revisions, and a document may have millions of newer revisions.
-        first = newest_up_to(self._copy.cursor(end), stem, erasure.versions[-1][1], self._own.size - 1)
-        if first is None:
-            return
-        newer = self._copy.last(stem, first[0])
-        newer_key = None if newer is None else newer[0]
-        for key, row in self._copy.scan(first[0], end):
+        stem, newer_key = stem_of(number, table, erasure.key), None
+        for key, row in _own_revisions(self._copy, self._own, erasure):
+            if newer_key is None and (newer := self._copy.last(stem, key)) is not None:
+                newer_key = newer[0]
             revision = rows.decode_revision(row)
-            if revision.version < erasure.versions[0][0]:
-                break
             place = keys.place_of(key[len(stem) :])
             if revision.erased_by is None and erasure.names(revision.version):
                 self._writer.set(key, rows.erased_revision(row, seq))
-                self._known.erased_earlier[seq] += 1
                 self._count(table, size_bytes=-len(revision.payload))
                 if revision.op == _PUT:
                     self._erased.add_span(key, newer_key)
@@ -157,3 +154,22 @@ class MissedBlocks:
         self._known.uses[table] = rows.TableUse(
             use.last_seq, use.documents + documents, use.revisions, use.size_bytes + size_bytes
         )
+
+
+def _own_revisions(copy: Engine, own: LedgerState, erasure: Erasure) -> Iterator[tuple[bytes, bytes]]:
+    """The revision rows of the blocks of `own`, from an erasure's last version down to its first."""
+    stem, end = under(stem_of(own.number, table_number(erasure.table), erasure.key))
+    # Expiry erases the oldest revisions, and a document may have millions of newer revisions.
+    first = newest_up_to(copy.cursor(end), stem, erasure.versions[-1][1], own.size - 1)
+    if first is None:
+        return
+    for key, row in copy.scan(first[0], end):
+        if rows.version_of(row) < erasure.versions[0][0]:
+            return
+        yield key, row
+
+
+def _count_erased(copy: Engine, own: LedgerState, seq: int, erasure: Erasure) -> int:
+    """Count the revisions in the blocks of `own` that the missed block `seq` has erased."""
+    revisions = (rows.decode_revision(row) for _, row in _own_revisions(copy, own, erasure))
+    return sum(each.erased_by == seq and erasure.names(each.version) for each in revisions)

@@ -2,7 +2,8 @@
 
 Rule enforcement trusts the stored rows, and clients trust the state roots in seal blocks. A compromised
 leader could forge both, and so get this node's cosignature for a state that no journal leads to. This is
-`steled fsck`, started at this node's last block.
+`steled fsck`, started at this node's last block. Its temporary file lies in the new database's folder, which
+the next start deletes after a crash. A node's TMPDIR is often small, or in memory.
 """
 
 from __future__ import annotations
@@ -11,22 +12,23 @@ from collections.abc import Container
 
 from stele.format.block import Header
 from stele.format.merkle import leaf_hash
-from stele.format.state_map import key_hash, pack_row
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.check.fsck import check_ledger, check_store
 from storage.check.fsck_indexes import check_indexes
 from storage.check.fsck_journal import CheckedJournal, JournalCheck, check_genesis
 from storage.check.fsck_records import check_sent_records
+from storage.check.fsck_scratch import ScratchRows, scratch_rows
+from storage.check.fsck_state import ReplayedMap
 from storage.engine import Engine
 from storage.erased_ranges import under
 from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState, stored_blocks
-from storage.limits import SEAL_SLICE_KEYS
 from storage.snapshot.received_indexes import update_indexes
 from storage.snapshot.received_rows import Refusal, refusing_damage
 from storage.statemap.nodes import NodeCache
-from storage.statemap.state_map import StateMap
+from storage.statemap.state_map import SealedRows, StateMap
+from storage.statemap.tree import StateTree
 
 
 def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
@@ -47,9 +49,11 @@ def check_whole(received: Engine, found: LedgerState, progress: Progress) -> int
     for kind in (keys.STATE_NODES, keys.SAVED_TREES):
         batch.delete_range(*under(keys.of_ledger(kind, found.number)))
     received.write(batch)
-    journal = JournalCheck(received, report, found.name, found.row, _ContinuedState(received, found, report))
-    check_ledger(journal, progress)
-    return sum(map(len, journal.result.erased.values()))
+    with scratch_rows(received.path) as scratch:
+        state = _ContinuedState(received, found, report, scratch)
+        journal = JournalCheck(received, report, found.name, found.row, state, scratch)
+        check_ledger(journal, progress)
+        return journal.erasures.count_unaccounted()
 
 
 def check_continued(
@@ -67,57 +71,56 @@ def check_continued(
     erased them. Raises RulesViolated, InvariantBroken and StorageFailed.
     """
     report, name = Refusal(), found.name
-    state = _ContinuedState(received, found, report)
-    state.continue_after(disk, own)
-    journal = JournalCheck(received, report, name, found.row, state)
-    journal.continue_after(known, own)
-    journal.check_to_end(progress)
-    check_genesis(report, name, found.row, received)
-    check_sent_records(received, report, name, found.number, known, disk, own.size)
+    with scratch_rows(received.path) as scratch:
+        state = _ContinuedState(received, found, report, scratch, own.map.tree.copy())
+        state.continue_after(disk, own)
+        journal = JournalCheck(received, report, name, found.row, state, scratch)
+        journal.continue_after(known, own)
+        journal.check_to_end(progress)
+        check_genesis(report, name, found.row, received)
+        check_sent_records(received, report, name, found.number, known, disk)
+        journal.erasures.check_rows(received, report, name, own.size)
+        missing = journal.erasures.count_unaccounted()
     with refusing_damage(f"ledger {name!r} indexes"):
         sound = update_indexes(disk, own, received, found, progress)
     check_indexes(received, report, progress, name, found.row, sound)
-    return sum(map(len, known.erased.values()))
+    return missing
 
 
-class _ContinuedState:
+class _ContinuedState(ReplayedMap):
     """Computes the state map of the snapshot's ledger `found` by replaying new blocks onto this node's map.
 
     Each seal's rows are written to the database `received`, which limits memory use.
     """
 
-    def __init__(self, received: Engine, found: LedgerState, report: FsckReport) -> None:
+    def __init__(
+        self,
+        received: Engine,
+        found: LedgerState,
+        report: FsckReport,
+        scratch: ScratchRows,
+        tree: StateTree | None = None,
+    ) -> None:
+        super().__init__(found.row, scratch, received, tree)
         self._received = received
         self._report = report
         self._found = found
         self._newest: rows.Sealed | None = None
-        self._unstaged: list[bytes] = []
-        self._cache = NodeCache(received.cache_sizes.buckets_size_bytes)
-        self._map = StateMap(received, found.number, self._cache)
 
     def continue_after(self, disk: Engine, own: LedgerState) -> None:
-        """Initialize from `own`, the local ledger: its state map, and the revisions not yet in the map."""
+        """Initialize from `own`, the local ledger: its newest seal, and the later revisions."""
         self._newest = own.sealed
-        self._map = StateMap(self._received, own.number, self._cache, own.map.tree.copy())
         for seq, block in stored_blocks(disk, own.number, own.sealed.size if own.sealed else 0, own.size):
             for encoded in block.leaves:
                 leaf = decode_leaf(encoded)
                 self.put(leaf.table, leaf.key, leaf.version, seq, leaf_hash(encoded))
 
-    def put(self, table: str, key: str, version: int, seq: int, leaf_hash: bytes) -> None:
-        self._unstaged.append(pack_row(key_hash(self._found.row.id, table, key), version, seq, leaf_hash))
-        if len(self._unstaged) >= SEAL_SLICE_KEYS:
-            self._stage()
-
-    def _stage(self) -> None:
-        self._map.stage(self._unstaged)
-        self._unstaged = []
+    def _write(self, sealed: SealedRows) -> None:
+        sealed.add_to(batch := self._received.batch())
+        self._received.write(batch)
 
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
-        self._stage()
-        self._map.seal().add_to(batch := self._received.batch())
-        self._received.write(batch)
-        self._cache.evict()
+        self._apply_unsealed()
         if header.state_root != self._map.root.hex():
             self._report.add(where, f"state_root is {header.state_root}, not {self._map.root.hex()}")
         self._newest = rows.Sealed(size, root, self._map.root)
@@ -129,5 +132,5 @@ class _ContinuedState:
             self._report.add(
                 f"ledger {self._found.name!r} end of journal", "it does not name the newest seal"
             )
-        self._map.forget()
-        self._found.map = self._map
+        # Without the cache, which would otherwise stay in memory for each ledger.
+        self._found.map = StateMap(self._received, self._found.number, NodeCache(0), self._map.tree)

@@ -6,7 +6,7 @@ import pytest
 
 from node.cli import repairing
 from storage import keys
-from storage.check import fsck_journal, fsck_sorted
+from storage.check import fsck_journal
 from storage.engine import Engine
 from tests.storage.driver import Driver, committed
 
@@ -21,8 +21,7 @@ def data(tmp_path, monkeypatch):
         committed(driver.one(driver.transact(driver.put("cars", f"k{number}", {}))))
     driver.store.close()
     monkeypatch.setattr(repairing, "fault_of_log", lambda rows, applied_index: None)  # The driver has no log.
-    for module in (fsck_journal, fsck_sorted):
-        monkeypatch.setattr(module, "PROGRESS_EVERY_REVISIONS", 1)
+    monkeypatch.setattr(fsck_journal, "PROGRESS_EVERY_REVISIONS", 1)
     return driver.path
 
 

@@ -15,8 +15,7 @@ import pytest
 
 from stele.format.note import checkpoint_text
 from storage import directory, keys
-from storage.cache_sizes import CacheSizes
-from storage.check import fsck, fsck_state
+from storage.check import fsck, fsck_scratch, fsck_state
 from storage.commands import Condition
 from storage.engine import Batch, Engine
 from storage.errors import InvariantBroken, NotAStore, StoreInUse
@@ -67,8 +66,8 @@ def stopped(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 def test_a_sound_store_is_read_in_order_also_with_buckets_on_disk(stopped, monkeypatch):
     kinds, get = [], Engine.get
-    monkeypatch.setattr(fsck_state, "_SCRATCH_CACHE_SIZE_KIB", 1)
-    monkeypatch.setattr(CacheSizes, "buckets_size_bytes", 0)
+    monkeypatch.setattr(fsck_scratch, "_CACHE_SIZE_KIB", 1)
+    monkeypatch.setattr(fsck_state, "_CACHE_SIZE_BYTES", 0)
     monkeypatch.setattr(Engine, "get", lambda engine, key: kinds.append(key[:1]) or get(engine, key))
     assert fsck.check(stopped).findings == []
     assert sum(map(kinds.count, (b"C", b"D", b"P"))) < BLOCKS // 10

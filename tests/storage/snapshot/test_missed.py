@@ -109,7 +109,7 @@ def test_snapshots_of_a_random_history_give_the_senders_rows(tmp_path, monkeypat
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", 20)
     if seed % 2:
         monkeypatch.setattr(received_rows, "_BATCH_SIZE_BYTES", 500)
-        monkeypatch.setattr(received_blocks, "_COUNTS_IN_MEMORY_MAX", 1)
+        monkeypatch.setattr(received_blocks, "COUNTS_IN_MEMORY_MAX", 1)
         monkeypatch.setattr(received_indexes, "_TREE_CHANGES_IN_MEMORY_MAX", 3)
     chosen, follower = random.Random(seed), fill(started(tmp_path / "follower"))
     leader = leader_of(follower, tmp_path)
