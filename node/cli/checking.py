@@ -7,11 +7,12 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from time import monotonic
 from typing import Annotated, Any
 
 from cyclopts import Parameter
 from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
+from rich.progress import BarColumn, Progress, TextColumn
 
 from node.cli import repairing
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
@@ -20,6 +21,9 @@ from stele.format.wording import plural
 from storage.check import fsck as storage_fsck
 from storage.check.findings import RAFT_LOG_PLACE
 from storage.errors import FormatUnknown, NotAStore, OwnedByOther, StoreInUse
+
+LOG_INTERVAL_S = 60.0
+"""The time between two lines of progress, if standard error is not a terminal."""
 
 
 def fsck(
@@ -100,23 +104,51 @@ def repair(directory: Path, /, *, force: Annotated[bool, Parameter(negative="")]
     return EXIT_OK
 
 
+class _Pace:
+    """Estimates the time that the current step still needs, from its average rate."""
+
+    def __init__(self) -> None:
+        self._what = ""
+        self._first_done = self._done = 0
+        self._began_s = 0.0
+
+    def describe(self, what: str, done: int, total: int) -> str:
+        if what != self._what or done < self._done:
+            self._what, self._first_done, self._began_s = what, done, monotonic()
+        self._done = done
+        text = f"{what}: {done:,} of {total:,}"
+        if not self._first_done < done < total:
+            return text
+        left_s = round((monotonic() - self._began_s) * (total - done) / (done - self._first_done))
+        return f"{text}, {left_s // 3600}:{left_s // 60 % 60:02}:{left_s % 60:02} left in this step"
+
+
 @contextmanager
 def show_progress() -> Iterator[Callable[[str, int, int], None]]:
-    """Show progress bars on a terminal.
+    """Show progress on standard error: a bar on a terminal, and otherwise a line now and then.
 
-    Yields a function to call with a task, the steps done, and the total.
+    Yields a function to call with the name of a step, the work done, and the total.
     """
-    console = Console(stderr=True)
-    columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeElapsedColumn())
-    with Progress(*columns, console=console, disable=not console.is_terminal, transient=True) as progress:
-        tasks: dict[str, Any] = {}
+    console, pace, logged_s = Console(stderr=True), _Pace(), monotonic()
 
-        def show(what: str, done: int, total: int) -> None:
-            if what not in tasks:
-                tasks[what] = progress.add_task(what, total=total)
-            progress.update(tasks[what], completed=done, total=total)
+    def log(what: str, done: int, total: int) -> None:
+        nonlocal logged_s
+        text = pace.describe(what, done, total)
+        if monotonic() - logged_s >= LOG_INTERVAL_S:
+            logged_s = monotonic()
+            sys.stderr.write(f"{text}\n")
 
-        yield show
+    if not console.is_terminal:
+        yield log
+        return
+    columns = BarColumn(), TextColumn("{task.description}", markup=False)
+    with Progress(*columns, console=console, transient=True) as bar:
+        task = bar.add_task("", total=None)
+
+        def draw(what: str, done: int, total: int) -> None:
+            bar.update(task, description=pace.describe(what, done, total), completed=done, total=total)
+
+        yield draw
 
 
 def _show_report(directory: Path, report: storage_fsck.FsckReport, *, as_json: bool) -> None:
