@@ -161,7 +161,7 @@ def check_store(engine: Engine, report: FsckReport, progress: Progress, unchecke
         name = key[len(keys.LEDGERS) :].decode(errors="replace")
         try:
             row = rows.decode_ledger(value)
-        except msgspec.MsgspecError as error:
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             report.add(f"ledger {name!r}", f"its row is unreadable: {error}")
             continue
         if row.number in numbers:
@@ -234,7 +234,7 @@ def _check_deletions(engine: Engine, report: FsckReport, numbers: set[int]) -> N
         where = f"deleted ledger {number}"
         try:
             row = rows.decode_deletion(value)
-        except msgspec.MsgspecError as error:
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             report.add(where, f"the row is unreadable: {error}")
             continue
         if key != keys.deletion(number) or number in numbers or not 0 < number < next_ledger:

@@ -72,7 +72,7 @@ class SeenErasures:
             for key, value in engine.walk(start, end):
                 try:
                     row = rows.decode_erasure(value)
-                except msgspec.MsgspecError as error:
+                except (msgspec.MsgspecError, UnicodeDecodeError) as error:
                     report.add(where(key), f"the row is unreadable: {error}")
                     continue
                 if len(key) != len(prefix) + rows.U64.size:

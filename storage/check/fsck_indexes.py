@@ -61,7 +61,7 @@ def _load_progress(engine: Engine, report: FsckReport, name: str, index: Index) 
     try:
         if stored is not None:
             index.progress = decode_progress(stored)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         report.add(_where(name, index), f"its progress is unreadable: {error}")
 
 
@@ -216,7 +216,7 @@ def _check_strays(
         _, table, seq = keys.index_of(key)
         try:
             change_log.decode(value)
-        except msgspec.MsgspecError as error:
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             report.add(where, f"what block {seq} changed in table {table} is unreadable: {error}")
         if table not in tables:
             report.add(where, f"table {table} has a change log but no index")

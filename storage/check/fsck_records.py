@@ -88,7 +88,7 @@ def check_first_answer(engine: Engine, report: FsckReport, name: str, key: bytes
     where = f"ledger {name!r} first answer {key_hash.hex()}"
     try:
         answer = rows.decode_first_answer(value)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
         report.add(where, f"the row is unreadable: {error}")
         return
     report.compare(where, value, rows.encode(answer))
@@ -182,7 +182,7 @@ def _check_decodes(
     for key, value in engine.walk(prefix, keys.end_of(prefix)):
         try:
             decode(value)
-        except msgspec.MsgspecError as error:
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             report.add(f"ledger {name!r} {what} {key[len(prefix) :].hex()}", f"unreadable: {error}")
 
 

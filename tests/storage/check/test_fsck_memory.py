@@ -147,3 +147,9 @@ def test_each_long_step_knows_its_total_before_it_ends(tmp_path, monkeypatch):
     fsck.check(tmp_path, lambda what, _, total: totals.setdefault(what, total))
     for step in ("sorting", "blocks", "revisions", "idempotency keys", f"indexes of {TABLE}"):
         assert totals[f"{LEDGER}: {step}"] == pytest.approx(200, rel=0.3)
+
+
+def test_invalid_text_in_the_row_of_an_erasure_is_a_finding(tmp_path):
+    [(key, row)] = rows_of(expired(tmp_path, 1), b"E")
+    store_row(tmp_path, key, row.replace(b"k0", b"k\xff"))
+    assert "unreadable" in fsck.check(tmp_path).findings[0].what
