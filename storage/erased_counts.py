@@ -9,7 +9,6 @@ table. The counts follow from the revisions alone, and are not hashed.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
 from typing import NamedTuple
 
 from storage import keys, rows
@@ -102,10 +101,6 @@ class ErasedTally:
             is_replaced = self._newer_key.startswith(key[: -keys.REVISION_SUFFIX_SIZE_BYTES])
             self.add_span(key, self._newer_key if is_replaced else None)
         self._newer_key = key
-
-    def encoded(self) -> Iterator[tuple[bytes, bytes]]:
-        """The collected counts as (key, value) rows, without adding the counts already stored."""
-        return ((key, _ROW.pack(*spans)) for key, spans in self._added.items())
 
     def flush(self, disk: Rows, batch: Batch) -> None:
         """Add the pending erased-document counts to the stored ones. Write `batch` before the next flush."""
