@@ -23,7 +23,7 @@ pytestmark = pytest.mark.system
 def node(tmp_path, monkeypatch):
     """A node with three expiries, which wait for a pass in a day."""
     monkeypatch.setattr("node.upkeep.retention_expiry.EXPIRY_POLL_S", 0.02)
-    monkeypatch.setattr(PauseFile, "load", lambda _: (86_400, 86_400))
+    monkeypatch.setattr(PauseFile, "left_s", lambda _: 86_400)
     with ServedNode(tmp_path) as served:
         create_table(served)
         load(served, "xyz")
