@@ -48,7 +48,7 @@ from storage import disk, keys, limits, sparse_ranges
 from storage.cache_sizes import OF_TOOLS, CacheSizes
 from storage.clean_end import has_ended_cleanly
 from storage.errors import FilesRemain, RewriteDeferred, StorageFailed, StoreDamaged, StoreInUse
-from storage.failures import failure, is_locked, opening_failure
+from storage.failures import failure, has_skipped_too_many, is_locked, opening_failure
 from storage.log_records import check_log_records, newest_log_named
 from storage.sparse_ranges import Change, Row, SparseRange, SparseRanges
 from storage.sync_mark import LOG_ROWS, LogEnd, Position, SyncMark
@@ -58,7 +58,6 @@ MAP_FAMILY = "map"
 _MAP_START, _MAP_END = keys.STATE_NODES, keys.end_of(keys.STATE_NODES)
 _ENTRIES_START, _ENTRIES_END = b"P", b"Q"
 """The keys of the entries of all indexes."""
-_SKIPPED_TOO_MANY = "Result incomplete"
 _FILES_POLL_S = 0.02
 _UNUSED_KEY = b"M"
 """An unused key for dummy deletes. It sorts next to `APPLIED_INDEX`, so no file's key range grows."""
@@ -705,7 +704,7 @@ def _check_end(rows: RdictIter) -> None:
     try:
         rows.status()
     except Exception as error:
-        if str(error).startswith(_SKIPPED_TOO_MANY):
+        if has_skipped_too_many(error):
             raise _LongStep from error
         raise failure("cannot read", error) from error
 

@@ -45,6 +45,11 @@ def is_locked(error: Exception) -> bool:
     return "/LOCK" in str(error)
 
 
+def has_skipped_too_many(error: Exception) -> bool:
+    """Whether an iterator has reached its limit on skipped keys."""
+    return str(error).startswith("Result incomplete")
+
+
 def opening_failure(path: Path, error: Exception) -> StorageFailed:
     """The typed error for a database that does not open. Names the damaged file, if it is known."""
     found = failure(f"cannot open {path}", error)
