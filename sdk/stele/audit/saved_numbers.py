@@ -6,7 +6,7 @@ from array import array
 from collections.abc import Iterator
 from hashlib import sha256
 
-from stele.audit.state_file import Chunks, SavedStore, StateFile
+from stele.audit.state_file import Chunks, StateFile, StoreSummary
 from stele.journal.spilled_store import SpilledStore
 from stele.verify.store import Extent, Numbers, StateDamaged
 
@@ -72,13 +72,13 @@ class _ChunkedNumbers:
             self._loaded[number] = whole[start : start + _NUMBERS_PER_CHUNK]
 
 
-def save_store(store: SpilledStore, file: StateFile) -> SavedStore:
+def save_store(store: SpilledStore, file: StateFile) -> StoreSummary:
     """Write a store's changes to `file`, and return what `restore_store` needs."""
     checksums = _saved(file, _CHECKSUMS, store.saved())
     return checksums, {name: (_saved(file, name, at.pages), at.count) for name, at in store.extents.items()}
 
 
-def restore_store(store: SpilledStore, file: StateFile, saved: SavedStore) -> None:
+def restore_store(store: SpilledStore, file: StateFile, saved: StoreSummary) -> None:
     checksums, extents = saved
     store.restore(_restored(file, _CHECKSUMS, checksums))
     for name, (pages, count) in extents.items():

@@ -31,7 +31,7 @@ class Chunks(msgspec.Struct, frozen=True, array_like=True):
     digests: bytes
 
 
-SavedStore = tuple[Chunks | bytes, dict[str, tuple[Chunks | bytes, int]]]
+StoreSummary = tuple[Chunks | bytes, dict[str, tuple[Chunks | bytes, int]]]
 """A store's checksums, and the pages and entry count of each extent.
 
 Versions up to 0.6.0 save each list as bytes. They cannot decode `Chunks`, and so rebuild the file instead of
@@ -52,7 +52,7 @@ class Summary(msgspec.Struct, frozen=True):
     """The metadata needed to resume an audit from its saved state, which always ends at a seal block."""
 
     head: Head
-    store: SavedStore
+    store: StoreSummary
     digest: bytes
     """The running hash of all audited blocks, up to and including the block at which the state was saved."""
     stamp: str | None
