@@ -24,6 +24,9 @@ from stele.format.signed_write import Signed, erasure_statement
 CONTEXT_REASON = "the contents of its transaction are erased"
 """The reason recorded for erasing a transaction's context (metadata) once all its contents are erased."""
 
+NODE_PRINCIPAL = "stele"
+"""The author of the erasures that nodes make themselves. No client can have this name."""
+
 EXPIRY_REASON = "retention: not changed for {days} days"
 _is_expiry_reason = re.compile(f"{EXPIRY_REASON.format(days='[0-9]+')}|{CONTEXT_REASON}").fullmatch
 
@@ -108,7 +111,7 @@ def is_expiry(information: bytes) -> bool:
         found = _decode(information)
     except (msgspec.DecodeError, UnicodeDecodeError):
         return False
-    is_automatic = found.by == "stele" and found.idempotency_key is None
+    is_automatic = found.by == NODE_PRINCIPAL and found.idempotency_key is None
     return is_automatic and _is_expiry_reason(found.erasure.reason) is not None
 
 

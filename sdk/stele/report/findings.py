@@ -9,6 +9,7 @@ from typing import Literal
 
 import msgspec
 
+from stele.format.erasure import NODE_PRINCIPAL
 from stele.format.signed_write import Signed
 from stele.journal.spilled_rows import SpilledRows
 from stele.journal.spilled_store import spilled_store
@@ -35,9 +36,6 @@ LISTED_MAX = 10_000
 
 SUSPECT_DOCUMENTS_MAX = 5
 """The most documents that a report names when it describes an invalid block."""
-
-_NODE_PRINCIPAL = "stele"
-"""The author of the erasures that nodes make themselves. No client can have this name."""
 
 
 class Period(msgspec.Struct, frozen=True):
@@ -83,7 +81,7 @@ class ErasureListing(Listing):
     last_seq: int | None = None
 
     def add(self, event: Event) -> None:
-        is_expiry = event.by == _NODE_PRINCIPAL
+        is_expiry = event.by == NODE_PRINCIPAL
         self.count += 1
         self.expired += is_expiry
         self.last_seq = max(event.seq, self.last_seq or 0)
