@@ -71,6 +71,9 @@ def test_a_history_that_ended_long_ago_is_still_told_apart(repository, create, a
     longer = tuple(replace(each, size=each.size + 1000) for each in lineage.journals)
     repository.set_lineage(lost, replace(lineage, journals=longer))
     create()
+    repository.store.put(lost.manifest_path, b"unreadable for a night")
+    create()
+    repository.store.put(lost.manifest_path, encode(lost))
     repeat_newest(repository, 12)
     made = create()
     assert lost.id in made.err

@@ -154,3 +154,11 @@ def test_a_count_in_a_transaction_sees_its_writes_and_conflicts(driver, key, doc
     assert run(driver, text, transaction=writer).answer[0] == [b"2"]
     command = replace(counter.draft("tester", Stamps()), tx=driver.random_bytes(16), at=driver.tick())
     assert isinstance(driver.one(command), Committed) == commits
+
+
+def test_a_count_keeps_a_document_whose_later_revision_is_erased(driver):
+    add_index(driver, "t", "x")
+    seq = write(driver, ("k", {"x": 1})).seq
+    write(driver, ("k", {"x": 2}))
+    committed(erase(driver, "k", (1,)))
+    assert run(driver, "SELECT VALUE COUNT(*) FROM t WHERE x = 1", seq=seq).answer[0] == [b"1"]

@@ -239,12 +239,15 @@ def test_a_summary_covers_the_revisions_of_each_document(driver, monkeypatch, or
         assert any(start <= stem and keys.end_of(stem) <= end for start, end in rewrite.call_args.args[0])
 
 
-def test_a_restart_tells_pending_expiries_from_requests(driver, versions):
+@pytest.mark.parametrize(
+    ("by", "reason"), [("ada", EXPIRY_REASON.format(days=1)), ("stele", "a file has ended")]
+)
+def test_a_restart_tells_pending_expiries_from_requests(driver, versions, by, reason):
     committed(driver.one(replace(erase(driver, "3"), by="stele", reason=EXPIRY_REASON.format(days=1))))
     driver.reopen()
     assert driver.store.clearing.pending()
     assert not driver.store.clearing.is_awaited
-    committed(driver.one(replace(erase(driver, "7"), reason=EXPIRY_REASON.format(days=1))))
+    committed(driver.one(replace(erase(driver, "7"), by=by, reason=reason)))
     driver.reopen()
     assert driver.store.clearing.is_awaited
 

@@ -1,6 +1,7 @@
 """A start reuses the saved results of scans, but only where they hold."""
 
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -11,6 +12,7 @@ from storage.commands import BuildIndex, DropLedger, Erase, SetLedger
 from storage.downgrade import downgrade
 from storage.engine import Engine
 from storage.erased_ranges import under
+from storage.errors import StorageFailed
 from storage.format_upgrade import silent
 from storage.learned import Learned, load_learned, save_learned
 from storage.store import Store
@@ -203,3 +205,15 @@ def test_the_row_is_deleted_with_its_ledger(driver):
     save(driver)
     driver.apply(SetLedger(LEDGER, deletion_protection=False), DropLedger(LEDGER))
     assert not list(driver.store.engine.scan(*under(keys.LEARNED)))
+
+
+def test_a_block_that_was_not_written_does_not_spoil_the_row(driver, monkeypatch):
+    add_index(driver)
+    save(driver)
+    with monkeypatch.context() as patch:
+        patch.setattr(Engine, "write", Mock(side_effect=StorageFailed("the disk is full")))
+        with pytest.raises(StorageFailed):
+            put(driver, "a")
+    save(driver)
+    driver.reopen()
+    assert index_of(driver).survey.after is None
