@@ -74,13 +74,14 @@ class _ChunkedNumbers:
 
 def save_store(store: SpilledStore, file: StateFile) -> StoreSummary:
     """Write a store's changes to `file`, and return what `restore_store` needs."""
-    checksums = _saved(file, _CHECKSUMS, store.saved())
+    store.flush()
+    checksums = _saved(file, _CHECKSUMS, store.checksums)
     return checksums, {name: (_saved(file, name, at.pages), at.count) for name, at in store.extents.items()}
 
 
 def restore_store(store: SpilledStore, file: StateFile, saved: StoreSummary) -> None:
     checksums, extents = saved
-    store.restore(_restored(file, _CHECKSUMS, checksums))
+    store.checksums = _restored(file, _CHECKSUMS, checksums)
     for name, (pages, count) in extents.items():
         store.extents[name] = Extent(_restored(file, name, pages), count)
 

@@ -12,7 +12,7 @@ from zlib import crc32
 
 from stele.common.errors import InputError
 from stele.common.temporary_database import file_errors, temporary_database
-from stele.verify.store import Numbers, StateDamaged, Store
+from stele.verify.store import Extent, Numbers, StateDamaged, Store
 
 BUDGET_VARIABLE = "STELE_VERIFY_MEMORY_MB"
 _BUDGET_MB = 200
@@ -50,6 +50,9 @@ class SpilledPages:
             self._database.executemany(query, pages)
 
 
+SavedStore = tuple[bytes, dict[str, tuple[bytes, int]]]
+
+
 class SpilledStore(Store):
     """Keeps the pages that exceed its budget in a file. Its methods raise OSError.
 
@@ -62,12 +65,12 @@ class SpilledStore(Store):
         self._free_bytes = budget_bytes - self.unpaged_bytes
         self._cached: OrderedDict[int, bytes] = OrderedDict()
         self._dirty: set[int] = set()
-        self._checksums: Numbers = array("I")
+        self.checksums: Numbers = array("I")
 
     def add(self, page: bytes) -> int:
         """Add a page, and return its number."""
-        number = len(self._checksums)
-        self._checksums.append(0)
+        number = len(self.checksums)
+        self.checksums.append(0)
         self.write(number, page)
         return number
 
@@ -75,7 +78,7 @@ class SpilledStore(Store):
         page = self._cached.get(number)
         if page is None:
             page = self._file.read(number)
-            if page is None or crc32(page) != self._checksums[number]:
+            if page is None or crc32(page) != self.checksums[number]:
                 raise StateDamaged("the verifier's working file is damaged: check this machine's disk")
             self._cache(number, page)
         return page
@@ -86,16 +89,24 @@ class SpilledStore(Store):
         self._dirty.add(number)
         self._cache(number, page)
 
-    def saved(self) -> Numbers:
-        """Flush all pages, and return their checksums. Save `extents` with them.
+    def flush(self) -> None:
+        """Write all changed pages, and update `checksums`."""
+        self._flush([(number, self._cached[number]) for number in self._dirty])
+
+    def saved(self) -> SavedStore:
+        """Flush all pages, and return the state that `restore` needs.
 
         Only pages are saved, so the budget for data outside pages, `unpaged_bytes`, must be 0 from the start.
         """
-        self._flush([(number, self._cached[number]) for number in self._dirty])
-        return self._checksums
+        self.flush()
+        extents = {name: (bytes(array("I", at.pages)), at.count) for name, at in self.extents.items()}
+        return bytes(array("I", self.checksums)), extents
 
-    def restore(self, checksums: Numbers) -> None:
-        self._checksums = checksums
+    def restore(self, saved: SavedStore) -> None:
+        checksums, extents = saved
+        self.checksums = array("I", checksums)
+        for name, (pages, count) in extents.items():
+            self.extents[name] = Extent(array("I", pages), count)
 
     def _cache(self, number: int, page: bytes) -> None:
         self._cached[number] = page
@@ -110,7 +121,7 @@ class SpilledStore(Store):
 
     def _flush(self, pages: list[tuple[int, bytes]]) -> None:
         for number, page in pages:
-            self._checksums[number] = crc32(page)
+            self.checksums[number] = crc32(page)
             self._dirty.remove(number)
         self._file.write(sorted(pages))
 

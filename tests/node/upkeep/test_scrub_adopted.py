@@ -103,9 +103,9 @@ def test_an_installation_reads_no_old_blocks_or_documents(tmp_path, monkeypatch,
             install(sender, receiver)
         return read.call_count
 
-    # The journals' last tiles have the same size. Every start reads the rows of pending erasures.
+    # The journals' last tiles have the same size. A start reads each pending erasure and its block.
     small, large = rows_read(30), rows_read(229)
-    assert large - small <= 19 + 10
+    assert large - small <= 2 * 19 + 10
 
 
 async def test_restarts_repeat_no_work(join):
