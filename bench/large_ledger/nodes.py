@@ -137,10 +137,10 @@ class Node:
     def client(self) -> Client:
         return Client(self.http.url, timeout_s=limits.LARGE_LEDGER_WAIT_S, only_these=True)
 
-    async def stele(self, *arguments: object) -> str:
+    async def stele(self, *arguments: object, timeout_s: float = limits.LARGE_LEDGER_WAIT_S) -> str:
         """The output of a command. Raises CommandFailed, and TimeoutError."""
         options = ("--endpoints", self.http.url, "--timeout-s", limits.LARGE_LEDGER_WAIT_S)
-        return await self.command("stele.cli", *arguments, *options)
+        return await self.command("stele.cli", *arguments, *options, timeout_s=timeout_s)
 
     async def _watch_memory(self, process: asyncio.subprocess.Process) -> None:
         self.command_memory_bytes = 0

@@ -15,6 +15,7 @@ from bench.large_ledger import expiry
 from bench.large_ledger.nodes import Node
 from bench.large_ledger.stores import LOG_KEY, Store, new_log_key
 from bench.payments.workload import DEFINITIONS, LEDGER, TABLE, pay
+from node.upkeep.erasing_pause import PAUSE_FILE
 from stele.common.files import write_private
 
 _KEPT_DAYS = 3_650
@@ -90,4 +91,8 @@ async def _expire(node: Node, remaining: int) -> None:
             async with asyncio.timeout(limits.LARGE_LEDGER_WAIT_S):
                 while await expiry.documents(ledger, TABLE) == documents:  # noqa: ASYNC110
                     await asyncio.sleep(limits.REST_PERIOD_S)
-        await expiry.wait_until_cleared(ledger)
+    node.stop()
+    (node.data / PAUSE_FILE).unlink(missing_ok=True)  # The last pass need not wait.
+    await node.start()
+    async with node.client() as client:
+        await expiry.wait_until_cleared(client.ledger(LEDGER))

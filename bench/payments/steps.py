@@ -185,7 +185,7 @@ async def _erase(trial: Trial) -> None:
 async def _audit(trial: Trial) -> None:
     command = ("audit", LEDGER, "--copy", trial.node.folder / "copy")
     with trial.in_command("a first audit"):
-        await trial.node.stele(*command)
+        await trial.node.stele(*command, timeout_s=limits.PAYMENTS_CHECK_WAIT_S)
     await trial.pay(_NEW_PAYMENTS)
     await trial.node.settle()
     with trial.in_command(costs.REPEATED_AUDIT):
@@ -195,7 +195,9 @@ async def _audit(trial: Trial) -> None:
 async def _fsck(trial: Trial) -> None:
     trial.node.stop()
     with trial.in_command(costs.FSCK):
-        await trial.node.command("node.cli.main", "fsck", trial.node.data)
+        await trial.node.command(
+            "node.cli.main", "fsck", trial.node.data, timeout_s=limits.PAYMENTS_CHECK_WAIT_S
+        )
 
 
 STEPS: dict[str, Callable[[Trial], Awaitable[None]]] = {
