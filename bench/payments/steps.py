@@ -154,8 +154,6 @@ async def _add_member(trial: Trial) -> None:
         await cluster.start_joining(new, first)
         with trial.on_nodes(costs.NEW_MEMBER, new, first):
             await first.stele("cluster", "add", new.id, *cluster.addresses(new), "--promote")
-        with trial.on_nodes("the new member's background work", new):
-            await new.settle()
         async with first.client() as client:
             await client.transfer_leadership(new.id)
         await trial.query(new, costs.AFTER_FAILOVER, _SORTED_PAGE, trial.lowest_references[:10])
