@@ -4,6 +4,7 @@ import resource
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from statistics import median
 from time import perf_counter
 from typing import NamedTuple
 
@@ -52,7 +53,7 @@ class Costs:
     """Reports each cost at once."""
 
     report: Callable[[str], None]
-    found: dict[Case, Cost] = field(default_factory=dict)
+    found: dict[Case, list[Cost]] = field(default_factory=dict)
 
     @contextmanager
     def measured(
@@ -67,7 +68,8 @@ class Costs:
         elapsed_s, processor_s, written_bytes = (
             (end - begin) / repeats for begin, end in zip(before, _used(running), strict=True)
         )
-        cost = self.found[case] = Cost(elapsed_s, processor_s, memory_bytes() / 1e6, written_bytes / 1e6)
+        cost = Cost(elapsed_s, processor_s, memory_bytes() / 1e6, written_bytes / 1e6)
+        self.found.setdefault(case, []).append(cost)
         cells = [f"{each:,.0f}" if each >= 100 else f"{each:.3g}" for each in cost]
         self.report(f"| {case.code} | {case.payments:,} | {case.operation} | {' | '.join(cells)} |")
 
@@ -86,9 +88,12 @@ class Costs:
             yield from self._aim(Case(THIS, small, COUNT), Case(other, small, COUNT), "processor_s", 0.1)
             yield from self._aim(Case(THIS, small, PAYMENT), Case(other, small, PAYMENT), "processor_s", 1)
 
+    def _median(self, case: Case, measure: str) -> float:
+        return median(float(getattr(each, measure)) for each in self.found[case])
+
     def _aim(self, case: Case, base: Case, measure: str, highest: float) -> Iterator[str]:
-        if case in self.found and base in self.found and getattr(self.found[base], measure):
-            ratio = getattr(self.found[case], measure) / getattr(self.found[base], measure)
+        if case in self.found and base in self.found and self._median(base, measure):
+            ratio = self._median(case, measure) / self._median(base, measure)
             difference = next(theirs for ours, theirs in zip(case, base, strict=True) if ours != theirs)
             label = f"{measure} / {difference}"
             yield aim_line(case.operation, label, f"{ratio:.2f}", f"at most {highest:g}", ratio <= highest)

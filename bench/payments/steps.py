@@ -28,6 +28,7 @@ _COUNTED = 25_000
 _NEW_PAYMENTS = 1_000
 _TIMED_PAYMENTS_MAX = 30_000
 _POLLS = 100
+_KILLS = 5
 
 
 @dataclass
@@ -81,13 +82,22 @@ async def _restart(trial: Trial) -> None:
     node, page = trial.node, trial.lowest_references[:10]
     await trial.query(node, "the first sorted page after a clean start", _SORTED_PAGE, page)
     await node.settle()
-    node.stop(signal.SIGKILL)
-    await node.start(catch_up_rate_mib_s=cluster.UNLIMITED_MIB_S)
-    await trial.query(node, costs.AFTER_RESTART, _SORTED_PAGE, page)
+    for _ in range(_KILLS):
+        node.stop(signal.SIGKILL)
+        await node.start(catch_up_rate_mib_s=cluster.UNLIMITED_MIB_S)
+        await trial.query(node, costs.AFTER_RESTART, _SORTED_PAGE, page)
 
 
 async def _poll(trial: Trial) -> None:
+    """Compactions have removed the tombstones of the fill, so all jobs are opened and settled again."""
+    keys = [Payment.of(each).key for each in range(0, trial.payments, workload.PAYMENTS_A_JOB)]
+    async with trial.node.client() as client:
+        for status in ("pending", "settled"):
+            lines = (msgspec.json.encode({"key": key, "data": {"status": status}}) for key in keys)
+            expect((await client.ledger(LEDGER).bulk(lines, table="jobs")).refused, 0)
+    await trial.node.settle()
     statement = "SELECT id AS found FROM jobs BY id WHERE status = 'pending' LIMIT 10"
+    await trial.query(trial.node, "the first poll", statement, [])
     await trial.query(trial.node, costs.POLL, statement, [], repeats=_POLLS)
 
 
@@ -200,7 +210,6 @@ async def _fsck(trial: Trial) -> None:
 
 STEPS: dict[str, Callable[[Trial], Awaitable[None]]] = {
     "restart": _restart,
-    "poll": _poll,
     "revisions": _revisions,
     "count": _count,
     "as-of": _as_of,
@@ -208,7 +217,8 @@ STEPS: dict[str, Callable[[Trial], Awaitable[None]]] = {
     "member": _add_member,
     "pay": _pay,
     "erase": _erase,
+    "poll": _poll,
     "audit": _audit,
     "fsck": _fsck,
 }
-"""The steps that write follow those that check a query's result, and the last step stops the node."""
+"""New payments would change the results of the first steps, and the last step stops the node."""

@@ -11,12 +11,12 @@ from tests.house.test_bench_large_ledger import cells
 
 def test_each_aim_has_its_own_measure_and_base():
     found = {
-        Case(THIS, 1, costs.FSCK): Cost(1, 1, 100, 0),
-        Case(THIS, 10, costs.FSCK): Cost(10, 10, 110, 0),
-        Case(THIS, 10, costs.FULL_BACKUP): Cost(2, 9, 9, 0),
-        Case(THIS, 10, costs.NEW_MEMBER): Cost(5, 9, 9, 0),
-        Case("old", 1, costs.COUNT): Cost(1, 20, 1, 0),
-        Case(THIS, 1, costs.COUNT): Cost(1, 1, 1, 0),
+        Case(THIS, 1, costs.FSCK): [Cost(1, 1, 100, 0)],
+        Case(THIS, 10, costs.FSCK): [Cost(10, 10, 110, 0)],
+        Case(THIS, 10, costs.FULL_BACKUP): [Cost(2, 9, 9, 0)],
+        Case(THIS, 10, costs.NEW_MEMBER): [Cost(5, 9, 9, 0)],
+        Case("old", 1, costs.COUNT): [Cost(1, 20, 1, 0)],
+        Case(THIS, 1, costs.COUNT): [Cost(1, 1, 1, 0)],
     }
     aims = cells(Costs([].append, found).aims(1, 10, "old"))[1:]
     assert [(each[2], each[4]) for each in aims] == [("1.10", "yes"), ("2.50", "NO"), ("0.05", "yes")]
