@@ -277,6 +277,11 @@ def node_readings(
         _single("stele_scrub_blocks", "Blocks that the scrub has checked since the start.", scrubbing.blocks),
         _single("stele_scrub_rounds", "Rounds of the scrub over all blocks.", scrubbing.rounds),
         _single("stele_scrub_age_seconds", "Time since the scrub last finished a round.", scrubbing.age_s),
+        _single(
+            "stele_snapshot_unchecked",
+            "1 until a new node has compared its snapshot's provable indexes with their documents, else 0.",
+            scrubbing.has_unchecked_trees,
+        ),
         _single("stele_disk_free_bytes", "Free space for data.", disk_space.free_size_bytes),
         _single(
             "stele_disk_reserve_bytes",

@@ -15,6 +15,7 @@ import structlog
 
 from node.trust.checkpoints import Checkpoints
 from node.upkeep.scrub_progress import LedgerProgress, Progress, ProgressFile
+from storage import directory
 from storage.check.scrub import check_block, check_checkpoint
 from storage.check.scrub_trees import check_tree_row_at, tree_rows
 from storage.errors import StorageError
@@ -63,10 +64,16 @@ class Scrubbing:
         self._store = store
         self._checkpoints = checkpoints
         self._rows_per_s = rows_per_s
+        self._data_dir = data_dir
         self._file = None if data_dir is None else ProgressFile(data_dir)
         self._progress = Progress(time.time()) if self._file is None else self._file.load()
         self.blocks = 0
         self.rounds = 0
+
+    @property
+    def has_unchecked_trees(self) -> bool:
+        """Whether the check of scrub_adopted.py is still due."""
+        return self._data_dir is not None and (self._data_dir / directory.UNCHECKED).exists()
 
     @property
     def is_enabled(self) -> bool:

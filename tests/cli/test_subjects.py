@@ -186,6 +186,7 @@ def test_after_a_restore_one_command_repeats_the_erasures(alone, tmp_path, monke
         books = client.ledger("l")
         for key in ("changed", "new"):
             books.put("t", key, {"patient": "Max"})
+        assert "stele erasure repeat" in alone("erasure", "export", "l", "--list-file", lists[1]).err
         command = "erasure", "repeat", "l", *lists, "--yes"
         assert alone(*command).code == 2
         assert books.query("SELECT * FROM _stele_attachments")
@@ -193,6 +194,7 @@ def test_after_a_restore_one_command_repeats_the_erasures(alone, tmp_path, monke
             done = alone(*command, "--list-policy", tmp_path / "old.policy")
             assert done.code == 0, done.err
             assert "2 listed versions stay" in done.err
+        assert alone("erasure", "export", "l", "--list-file", tmp_path / "another.json").code == 0
         assert files_with(second / "data", secret.encode()) == []
         assert files_with(second / "data", staying.encode())
         assert books.query("SELECT * FROM _stele_attachments") == []

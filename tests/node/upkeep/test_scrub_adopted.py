@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from node.upkeep.scrub_adopted import AdoptedTrees
+from node.upkeep.scrubbing import Scrubbing
 from stele.rules.declaration import Declaration
 from storage import directory
 from storage.check import scrub_adopted
@@ -73,7 +74,7 @@ def join(leader, tmp_path):
 
 
 def is_unchecked(driver):
-    return (driver.path / directory.UNCHECKED).exists()
+    return Scrubbing(driver.store, None, rows_per_s=0, data_dir=driver.path).has_unchecked_trees
 
 
 async def run_one_step(driver):

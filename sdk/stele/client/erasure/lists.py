@@ -232,7 +232,8 @@ class ErasureLists:
             hashes, default=-1
         ):
             raise Conflict(
-                "the list to extend is of another ledger, or from before a restore: write a new one"
+                "the list to extend is of another ledger, or from before a restore. Keep it, and write a "
+                "new list to another file. After a restore, first give the old list to stele erasure repeat"
             )
         return listed
 
