@@ -48,7 +48,7 @@ def test_the_first_revisions_equal_a_sort_of_all(driver, monkeypatch, seed):
         if turn == 12 and seed:
             declare(driver, "n INT")
     last = driver.store.view(LEDGER).seq
-    for _ in range(80):
+    for _ in range(120):
         start, end = sorted(dice.choices(range(last + 1), k=2))
         table = dice.choice(["t", "t", f"t, {start}", f"t, {start}, {end}"])
         key = dice.choice(
@@ -56,7 +56,7 @@ def test_the_first_revisions_equal_a_sort_of_all(driver, monkeypatch, seed):
         )
         bound = f"{VERSION} {dice.choice(['<', '<=', '=', '>', '>='])} "
         bound += str(dice.choice([*range(-1, 50, 4), 7.5, 1e30, "NULL", "'a'"]))
-        test = dice.choice(["TRUE", "h.data.n > 1", "h.data IS MISSING", bound, bound])
+        test = dice.choice([f"{BLOCK} > 9", "h.data.n > 1", "h.data IS MISSING", bound, bound])
         order = f"{dice.choice([VERSION, BLOCK, TIME])} {dice.choice(['ASC', 'DESC', 'DESC NULLS LAST'])}"
         order = dice.choice([order, order, f"id, {order}", f"{order}, h.data.n DESC"])
         columns = dice.choice(["*", f"{VERSION}, h.data", "h.hash, h.data.n + 1", "DISTINCT h.data.n"])
@@ -78,7 +78,7 @@ def test_the_first_revisions_take_one_page(driver, size):
         *[f"ORDER BY {each} {way} LIMIT 10" for each in (VERSION, BLOCK, TIME) for way in ("ASC", "DESC")],
         f"AND {VERSION} < 20 ORDER BY {VERSION} DESC LIMIT 10",
         f"AND {VERSION} > 20 ORDER BY {VERSION} LIMIT 10",
-        f"AND h.data.n % 2 = 0 ORDER BY {VERSION} DESC LIMIT 4 OFFSET 2",
+        f"AND {VERSION} BETWEEN 3 AND 30 ORDER BY {VERSION} DESC LIMIT 4 OFFSET 2",
     ]
     for end in ends:
         for postgres in [None] if BLOCK in end else [None, Postgres()]:
@@ -103,6 +103,28 @@ def test_strict_and_cosigned_queries_evaluate_all_revisions(driver):
     text = f"{OF_K} AND h.data.n > 0 ORDER BY {VERSION} DESC LIMIT 1"
     assert isinstance(run(driver, text, strict=True).answer, Refusal)
     assert run(driver, text, is_cosigned=True).answer[1]
+
+
+@pytest.mark.parametrize(
+    ("columns", "condition", "further_sort"),
+    [
+        ("h.data.n", "AND h.data.n > 0", ""),
+        ("h.data.n", f"AND 1 / {VERSION} >= 0", ""),
+        ("6 / h.data.d", "", ""),
+        ("h.data.n", "", ", 6 / h.data.d"),
+    ],
+)
+def test_a_revision_beyond_the_limit_keeps_its_warning_or_error(driver, columns, condition, further_sort):
+    write(driver, ("k", {"n": "1", "d": 0}))
+    for _ in range(3):
+        write(driver, ("k", {"n": 2, "d": 1}))
+    text = (
+        f"SELECT {columns} FROM history(t) AS h BY id WHERE id = 'k' {condition} "
+        f"ORDER BY {VERSION} DESC{further_sort} LIMIT 1"
+    )
+    expected = sorting_all(driver, text).answer
+    assert isinstance(expected, Refusal) or expected[1]
+    assert run(driver, text).answer == expected
 
 
 def test_a_version_in_quotes_keeps_its_warning(driver):

@@ -14,7 +14,7 @@ from stele.query.execute.run import Documents, Evaluate, Holds, Row, Rows
 from stele.query.plan.access_path import Access
 from stele.query.plan.index_reading import IndexedTable, RevisionWalk, key_ranges
 from stele.query.plan.journal import integer_bounds
-from stele.query.plan.terms import KEY, Term, Terms
+from stele.query.plan.terms import KEY, Condition, Term, Terms
 from stele.query.syntax.tree import Sort
 from stele.query.values.names import fold
 from stele.query.values.order import order_key
@@ -40,6 +40,18 @@ def leading_sort(
         if path not in (KEY, ("metadata", "id")):
             return (sort, path) if path == _VERSION or (path in (_BLOCK, _TIME) and not is_qldb) else None
     return None
+
+
+def uses_only_metadata(terms: Terms, where: Sequence[Condition], sorts: Sequence[Sort], scope: Scope) -> bool:
+    """Whether the conditions and sort keys only compare a revision's key or metadata.
+
+    Any other expression could fail or warn at a revision that is not read.
+    """
+    of_conditions = [terms.of([each]) for each in where]
+    fields = [terms.field(each.expression, scope) for each in sorts]
+    paths = [term.path for each in of_conditions for term in each] + [each.names for each in fields if each]
+    is_metadata = all(not path or fold(path[0]) in (_VERSION[0], _BLOCK[0]) for path in paths)
+    return is_metadata and all(of_conditions) and all(fields)
 
 
 class FirstRevisions(NamedTuple):

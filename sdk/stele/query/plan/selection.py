@@ -33,7 +33,7 @@ from stele.query.plan.key_order import (
     place_of,
 )
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
-from stele.query.plan.used_fields import only_copies, used_fields
+from stele.query.plan.used_fields import only_copies, only_reads, used_fields
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
     Aggregate,
@@ -315,7 +315,9 @@ class QueryPlanner:
         if has_query(node.limit) or (node.offset is not None and has_query(node.offset)):
             return None
         bounds = self._bounds(node, scope)
-        return None if bounds is None else Needs(limit=lambda row: bounds(row)[1])
+        if bounds is None:
+            return None
+        return Needs(limit=lambda row: bounds(row)[1], only_reads=only_reads(node.columns))
 
     def _with_bindings(self, let: Sequence[Binding], rows: Rows, scope: Scope) -> tuple[Rows, Scope]:
         """Append the values of LET to each row. Each can use those before it."""

@@ -36,7 +36,7 @@ from stele.query.plan.journal import JournalTable, is_descending, walk_of
 from stele.query.plan.journal_authors import authors_of
 from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
-from stele.query.plan.revision_order import FirstRevisions, leading_sort
+from stele.query.plan.revision_order import FirstRevisions, leading_sort, uses_only_metadata
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
 from stele.query.plan.used_fields import used_by
@@ -72,11 +72,13 @@ class Needs(NamedTuple):
     """The parts of a single-table query that can be pushed down to an index or a history.
 
     These are `aggregates` over all rows or each `group`, or the first rows up to a `limit`.
+    `only_reads`: the query's columns are fields, and compute nothing.
     """
 
     aggregates: tuple[Aggregate, ...] = ()
     limit: Callable[[Row], int | None] | None = None
     group: tuple[Node, ...] = ()
+    only_reads: bool = False
 
 
 class Wishes(NamedTuple):
@@ -394,7 +396,9 @@ class SourcePlanner:
             return None
         terms = Terms(self.compiler, own[0].slot, None if node.key is None else own[-1])
         leading = leading_sort(terms, wishes.order, scope, is_qldb=self.dialect.has_exact_values)
-        if leading is None:
+        if leading is None or not wishes.needs.only_reads:
+            return None
+        if not uses_only_metadata(terms, wishes.where, wishes.order, scope):
             return None
         sort, path = leading
 

@@ -155,6 +155,19 @@ def only_copies(columns: object) -> bool:
     return all(_is_copy(each.expression) and (len(columns) == 1 or not each.spread) for each in columns)
 
 
+def only_reads(columns: object) -> bool:
+    """Like `only_copies`, but PostgreSQL's dialect may give each field the type of its column."""
+    if isinstance(columns, tuple):
+        columns = tuple([replace(each, expression=_untyped(each.expression)) for each in columns])
+    return only_copies(columns)
+
+
+def _untyped(node: Node) -> Node:
+    if isinstance(node, Call) and node.routine is not None and node.routine.reads_column:
+        return node.arguments[0]
+    return node
+
+
 def _is_copy(node: Node) -> bool:
     return isinstance(node, Name) or (
         isinstance(node, Path)

@@ -35,7 +35,7 @@ from stele.query.postgres.types import (
 from stele.query.syntax.tree import Call, Literal_, Node
 from stele.query.values.decimals import decimal_text
 from stele.query.values.model import Value
-from stele.query.values.routines import Passing, Routine
+from stele.query.values.routines import COLUMN, Passing, Routine
 
 Context = Literal["implicit", "assignment", "explicit"]
 Convert = Callable[[Value], Value]
@@ -291,7 +291,7 @@ def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
     convert: Convert = jsonb.of_document if type_.name == "jsonb" else partial(text_forms.checked, type_)
     if type_.is_array:
         convert = then(convert, for_each(partial(text_forms.checked, type_.element)))
-    return applied("column", convert, [found], type_, node.at)
+    return applied(COLUMN, convert, [found], type_, node.at)
 
 
 def _stored_float(value: float) -> float:

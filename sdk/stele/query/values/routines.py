@@ -9,6 +9,8 @@ from typing import Any, Literal
 from stele.query.values.model import Value
 
 Passing = Literal["known", "all", "lazy", "context"]
+COLUMN = "column"
+"""Begins the names of the routines that give a stored field the type of its column."""
 
 
 @dataclass(eq=False, slots=True)
@@ -27,3 +29,7 @@ class Routine:
     fold: Callable[[list[Value]], list[Value]] | None = None
     shortcut: Callable[[Any], Any] | None = None
     """Rewrites a call to a cheaper one, or returns None. Not valid after rows have been grouped."""
+
+    @property
+    def reads_column(self) -> bool:
+        return self.name.startswith(f"{COLUMN}(")
