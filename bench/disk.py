@@ -11,7 +11,7 @@ from bench import limits
 from bench.flights import flights
 from bench.load import Load
 from storage import keys
-from storage.engine import Engine
+from storage.database.engine import Engine
 from storage.limits import SEAL_KEYS
 from storage.store import Store
 

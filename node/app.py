@@ -347,7 +347,7 @@ class Node:
         """Install a snapshot and restart the node within this process.
 
         Any failure is fatal. The next start finds either the former database or the new one, complete
-        (storage/directory.py).
+        (storage/database/directory.py).
         """
         services, sink = self.services, self.services.sink
         try:

@@ -19,7 +19,7 @@ import structlog
 from consensus.errors import HistoryDiverged, LeftBehind, LogCorrupt
 from node import limits
 from node.stderr_queue import drain_stderr
-from storage.directory import STORE
+from storage.database.directory import STORE
 from storage.errors import (
     BlockBackdated,
     ClockBehind,

@@ -121,10 +121,10 @@ from node.upkeep.scrubbing import Scrubbing
 from node.upkeep.snapshots import Sink, Source
 from node.upkeep.standby_lag import StandbyLag
 from node.upkeep.upgrading import Upgrading
-from storage import directory
 from storage.commands import Command
+from storage.database import directory
 from storage.snapshot.outgoing import StoreSnapshots
-from storage.snapshot.received import ReceivedSnapshot
+from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.store import Store
 
 

@@ -10,7 +10,7 @@ import msgspec
 from stele.format.signed_write import ApprovalRule, Approvals, Signature, SignerKey, lacking
 from stele.rules.changes import rules_to_agree
 from storage.commands import ChangeApprovals, Erase, SetApprovals, Transact
-from storage.legacy import waived_for
+from storage.versions.legacy import waived_for
 
 Wanted = Transact | Erase | SetApprovals | ChangeApprovals
 """A command that can wait for approvals.

@@ -12,7 +12,7 @@ from stele.format.attachment import RECORDS_PREFIX, FileKeys, decode_manifest, o
 from stele.format.erasure import parse_erasure
 from stele.rules.system import ATTACHMENTS_TABLE
 from storage import keys, rows
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.ledger_state import LedgerState, TableState, stored_block
 

@@ -18,8 +18,8 @@ from storage import limits
 from storage.commands import Operation, Transact
 from storage.index.definition import check
 from storage.ledger_state import LedgerState
-from storage.legacy import Legacy
 from storage.outcomes import Refused
+from storage.versions.legacy import Legacy
 
 
 def quota_refusal(

@@ -574,7 +574,7 @@ class RequireVersion(msgspec.Struct, array_like=True, frozen=True, tag="require-
     """Stop nodes that do not speak this version of the protocol.
 
     They would ignore new fields of later commands, and compute another state. The others apply later commands
-    more strictly (storage/legacy.py).
+    more strictly (storage/versions/legacy.py).
     """
 
     ledger: ClassVar[str] = ""

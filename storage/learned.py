@@ -20,7 +20,7 @@ from stele.format.merkle import leaf_hash
 from stele.query.values.indexed import Contents
 from stele.rules.index_layout import Document
 from storage import keys, rows
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.definition import Index, surveyed
 from storage.index.survey import Survey

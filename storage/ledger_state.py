@@ -20,8 +20,9 @@ from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from stele.rules.writes import restricts_revisions, restricts_writes
 from storage import keys, limits, rows
 from storage.approval_requests import Pending
+from storage.database.disk import Disk
 from storage.declarations import Declarations
-from storage.disk import Disk
+from storage.erasure.uncleared import Uncleared
 from storage.errors import InvariantBroken, LedgerUnknown
 from storage.index.change_log import NO_LOG, Bounds
 from storage.index.definition import Index
@@ -29,7 +30,6 @@ from storage.journal.tree import TILE_SIZE_BYTES, JournalTree, TileCache
 from storage.lifecycle import Phase
 from storage.outcomes import Committed
 from storage.statemap.state_map import StateMap
-from storage.uncleared import Uncleared
 
 CATALOGUE_TABLE = "$tables"
 CATALOGUE_NUMBER = 0
@@ -172,7 +172,7 @@ class LedgerState:
     from there."""
     content_size_bytes: int = 0
     written_at: int = 0
-    """The time of the newest block that wrote contents (`storage.retention.writes_contents`), or 0."""
+    """The time of the newest block that wrote contents (`retention.writes_contents`), or 0."""
     sealed: rows.Sealed | None = None
     unsealed: dict[bytes, bytes] = field(default_factory=dict)
     unsealed_from: int = 0

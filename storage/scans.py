@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Literal, NamedTuple, TypeVar
 
 from storage import keys, limits, rows
-from storage.disk import Disk
+from storage.database.disk import Disk
 
 LEAF_BITS = 32
 LEAF_MAX = (1 << LEAF_BITS) - 1

@@ -17,16 +17,20 @@ from stele.rules.errors import RuleBroken
 from stele.rules.names import ProtectedTable, check_name_free, name_protection
 from stele.rules.table import IndexDefinition
 from stele.wire.ledgers import Move
-from storage import directory, keys, limits, rows
+from storage import keys, limits, rows
 from storage.apply.machine import LedgerMachine
 from storage.apply.request_expiry import expired_key, key_forgotten
 from storage.apply.transact import key_reused
 from storage.approval_requests import ApprovalRequest, decode_request
 from storage.attachments import StoredFiles, files_table
-from storage.cache_sizes import OF_TOOLS, CacheSizes
-from storage.clearing import Clearing
 from storage.commands import CreateTable, UndropTable
-from storage.engine import Batch, Engine, RaftRows
+from storage.database import directory
+from storage.database.cache_sizes import OF_TOOLS, CacheSizes
+from storage.database.engine import Batch, Engine, RaftRows
+from storage.database.sync_mark import read_mark
+from storage.erasure.clearing import Clearing
+from storage.erasure.holds import opened_holds
+from storage.erasure.retention import TableRules
 from storage.errors import (
     BlockUnknown,
     FormatUnknown,
@@ -37,18 +41,15 @@ from storage.errors import (
     StoreDamaged,
     TableUnknown,
 )
-from storage.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
-from storage.holds import opened_holds
 from storage.index.sealed import SealedIndex, sealed_index
 from storage.journal.blocks import Journal
 from storage.journal.checkpoints import CheckpointRows
 from storage.learned import restore_surveys
 from storage.ledger_state import CATALOGUE_NUMBER, CATALOGUE_TABLE, LedgerState, decode_entry, first_outcome
-from storage.legacy import Legacy, legacy_at
 from storage.outcomes import Committed, Refused
-from storage.retention import TableRules
 from storage.rows import Sealed
-from storage.sync_mark import read_mark
+from storage.versions.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
+from storage.versions.legacy import Legacy, legacy_at
 from storage.view import View
 
 

@@ -16,9 +16,9 @@ from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
 from stele.rules.references import References
 from storage import keys, limits, rows
+from storage.database.disk import Cursor, Disk, FrozenRows
 from storage.declarations import Declarations
-from storage.disk import Cursor, Disk, FrozenRows
-from storage.erased_counts import erased_count
+from storage.erasure.erased_counts import erased_count
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
 from storage.index.counting import entry_counts
 from storage.index.definition import Index, surveyed

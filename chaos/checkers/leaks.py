@@ -11,7 +11,7 @@ from statistics import median
 from typing import NamedTuple
 
 from chaos.checkers.anomaly import Anomaly
-from storage.directory import STORE
+from storage.database.directory import STORE
 from storage.limits import OPEN_FILES_MAX
 
 SAMPLES_MIN = 40

@@ -67,7 +67,7 @@ def _readable(file: Path) -> bytes:
     if data.endswith(_TABLE_VERSION + _TABLE_END):
         return data + b"".join(b"".join(_rows(block)) for block in _data_blocks(data))
     if data.endswith(_TABLE_END):
-        raise ValueError(f"{file} has another format than the tables of storage/engine.py")
+        raise ValueError(f"{file} has another format than the tables of storage/database/engine.py")
     starts = range(0, len(data), _LOG_BLOCK_SIZE_BYTES)
     return data + b"".join(data[at + _LOG_HEADER_SIZE_BYTES : at + _LOG_BLOCK_SIZE_BYTES] for at in starts)
 

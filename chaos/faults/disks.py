@@ -17,7 +17,7 @@ from chaos.lab.disk import Disk, DiskMode
 from chaos.lab.node import Node
 from node.cli.repairing import FORCED_SEARCH_S, diagnose
 from node.limits import DISK_EXIT_CODE
-from storage.engine import MAP_FAMILY
+from storage.database.engine import MAP_FAMILY
 from storage.errors import StorageError
 
 _SLOW_S = 0.02

@@ -17,7 +17,7 @@ from chaos.lab.cluster import Cluster
 from chaos.lab.commands import CommandFailed
 from chaos.lab.node import Node
 from node.fatal import FATAL_EXIT_CODE
-from storage.directory import STORE, copy_store
+from storage.database.directory import STORE, copy_store
 
 Damage = Literal["shortened log", "shortened manifest", "older store"]
 

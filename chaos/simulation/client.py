@@ -23,9 +23,9 @@ from chaos.simulation.violation import Violation
 from chaos.simulation.workload import RULED, Make, Workload
 from consensus.errors import ConsensusError, NotLeader, OutcomeUnknown, ReadFailed, TooManyProposals
 from consensus.raft.core import RaftCore
-from storage.command_versions import LATEST_VERSION
 from storage.commands import RequireVersion, encode_group
 from storage.errors import TableDropped, TableUnknown
+from storage.versions.command_versions import LATEST_VERSION
 from storage.view import View
 
 _TIMEOUT_S = (0.05, 0.5)

@@ -1,4 +1,4 @@
-"""A disk that loses power, with RocksDB's semantics (storage/engine.py, docs/internals/storage.md).
+"""A disk that loses power, with RocksDB's semantics (storage/database/engine.py, docs/internals/storage.md).
 
 One write-ahead log for the Raft rows, which are synced after they are written, and for the state machine's,
 which are not: a sync makes everything before it durable. After a power cut what was synced is there, and of
@@ -18,9 +18,9 @@ from typing import Any, NamedTuple, TypeAlias
 import msgspec
 
 from storage import keys
-from storage.cache_sizes import OF_TOOLS
-from storage.disk import Batch
-from storage.sync_mark import LOG_ROWS, LogEnd, Position
+from storage.database.cache_sizes import OF_TOOLS
+from storage.database.disk import Batch
+from storage.database.sync_mark import LOG_ROWS, LogEnd, Position
 
 Row: TypeAlias = tuple[bytes, bytes]
 Change: TypeAlias = tuple[int, int, bytes, bytes]
@@ -160,7 +160,7 @@ class DiskCopy(NamedTuple):
 
 
 class SimulatedDisk:
-    """One node's disk; satisfies `storage.disk.Disk`, and `raft_rows` the log's `LogStore`.
+    """One node's disk; satisfies `storage.database.disk.Disk`, and `raft_rows` the log's `LogStore`.
 
     `fate` is called before each write and each sync, with (whether it is a sync, whether it deletes entries
     of the log). `on_raft_rows` gets the rows of each batch of the log that was written.
@@ -189,7 +189,7 @@ class SimulatedDisk:
         return self._durable[RAFT]
 
     def loss(self) -> str | None:
-        """Why a node must refuse to start on this disk, by the rule of storage/sync_mark.py.
+        """Why a node must refuse to start on this disk, by the rule of storage/database/sync_mark.py.
 
         A power cut may leave either mark, so neither may cause a false refusal.
         """

@@ -14,7 +14,7 @@ from enum import Enum
 from consensus import limits
 from consensus.config import CatchUp, ReadLease, Timing
 from storage import limits as storage_limits
-from storage.cache_sizes import CacheSizes
+from storage.database.cache_sizes import CacheSizes
 
 FAULTS = (
     "isolate",

@@ -59,7 +59,7 @@ from storage.commands import (
     UndropWithIndexes,
     Updating,
 )
-from storage.legacy import LAST_WRITE_VERSION, OWN_AGE_VERSION, STRICT_VERSION, WHOLE_RECORD_VERSION
+from storage.versions.legacy import LAST_WRITE_VERSION, OWN_AGE_VERSION, STRICT_VERSION, WHOLE_RECORD_VERSION
 
 Place: TypeAlias = tuple[str, str, str]
 """Ledger, table and key of a document."""

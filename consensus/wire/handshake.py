@@ -21,7 +21,8 @@ PROTOCOL_VERSION_MIN = 3
 PROTOCOL_VERSION_MAX = 14
 """The versions of the protocol that this code speaks. What version N adds is sent only on links that agreed
 on N or above, so a cluster can be upgraded one member at a time; the lowest version is dropped a release
-later. Versions 1 and 2 were never released. `storage/command_versions.py` has the commands of each one."""
+later. Versions 1 and 2 were never released.
+`storage/versions/command_versions.py` has the commands of each version."""
 
 STANDBY_VERSION = 13
 """The first protocol version with standby members. Older versions refuse a membership that has a standby."""

@@ -2,7 +2,7 @@
 
 Deleting a ledger also deletes the signatures that approved the removal. If a node that still has the rules
 then gets a snapshot, the missing ledger looks like an attack, and the node stops
-(storage/snapshot/received_rules.py). It compares the snapshot with its store, so unapplied entries in its log
+(storage/snapshot/received/rules.py). It compares the snapshot with its store, so unapplied entries in its log
 are not enough.
 """
 

@@ -34,13 +34,13 @@ from stele.format.wording import plural
 from stele.verify.errors import NewerFormat, VerificationError
 from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.policy import TrustPolicy
-from storage import directory
 from storage import limits as storage_limits
 from storage.check import fsck
 from storage.check.findings import STORE_FORMAT_PLACE, FsckReport, Progress
+from storage.database import directory
 from storage.errors import DiskSpaceShort, FormatUnknown, NotAStore, StorageError, StorageFailed
-from storage.format_upgrade import upgrade_closed
 from storage.store import Store
+from storage.versions.format_upgrade import upgrade_closed
 
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EFBIG)
 

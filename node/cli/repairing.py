@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 from consensus.errors import LogCorrupt
 from consensus.log.durable_log import DurableLog
-from storage import directory
 from storage.check import fsck
 from storage.check.findings import FsckReport, Progress, no_progress
-from storage.engine import RaftRows
+from storage.database import directory
+from storage.database.engine import RaftRows
 
 FORCED_SEARCH_S = 10.0
 """How long a forced repair looks for damage.

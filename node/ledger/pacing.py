@@ -19,7 +19,7 @@ from contextlib import asynccontextmanager
 from consensus.state_machine import Backlog
 from stele.format.names import OWN_LEDGERS
 from storage.commands import Command, Transact
-from storage.engine import Engine
+from storage.database.engine import Engine
 
 RECENT_S = 1.0
 """How long background work is throttled after a client's non-bulk write."""

@@ -10,7 +10,7 @@ from itertools import pairwise
 from node.ledger.reads import Reads
 from node.query.pages import WeighRanges
 from storage import limits
-from storage.cache_sizes import CacheSizes
+from storage.database.cache_sizes import CacheSizes
 from storage.index.reading import IndexRange
 from storage.view import View
 

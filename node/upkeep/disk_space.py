@@ -45,7 +45,7 @@ from storage.commands import (
     Transact,
     UndropTable,
 )
-from storage.directory import free_size_bytes
+from storage.database.directory import free_size_bytes
 from storage.limits import MAP_WORK_SIZE_BYTES_MAX
 
 _log = structlog.get_logger("node.disk_space")

@@ -3,7 +3,8 @@
 Readers stop seeing such data when the Raft entry that removes it is applied. But the bytes are still in older
 Raft entries, in the write-ahead log, and in files that RocksDB has not rewritten. Each node purges its own
 copies in the background, and records when it has finished (docs/internals/storage.md). A ledger may be
-deleted meanwhile, so this task refers to ledgers by number, which is never reused (storage/clearing.py).
+deleted meanwhile, so this task refers to ledgers by number, which is never reused
+(storage/erasure/clearing.py).
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
 from node.upkeep.erasing_pause import PauseFile
 from node.upkeep.erasure_turns import ErasureTurns
-from storage.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
+from storage.erasure.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
 from storage.errors import FilesRemain, RewriteDeferred
 from storage.store import Store
 

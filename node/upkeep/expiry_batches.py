@@ -14,7 +14,7 @@ from node.stamps import Stamps
 from node.upkeep.expiry_pause import ExpiryPause
 from stele.format.erasure import EXPIRY_REASON
 from storage.commands import Erase, Expiry
-from storage.expiry_search import Expired
+from storage.erasure.expiry_search import Expired
 from storage.limits import ERASURE_REVISIONS_MAX
 from storage.outcomes import Outcome, Refused
 from storage.store import ExpiringTable

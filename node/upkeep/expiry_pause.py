@@ -21,8 +21,8 @@ from node.stamps import Stamps
 from node.upkeep.clock_steps import ClockSteps
 from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
-from storage import directory
 from storage.commands import Operation, Transact
+from storage.database import directory
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Refused
 from storage.store import Store

@@ -19,14 +19,15 @@ from consensus.raft.recovery import begin_log, copy_later_entries
 from node.config import Config
 from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.recovery import NotRecovered, Rebuilt, check_has_database, holds_own_key
-from storage import directory, keys
-from storage.engine import Batch, Engine
-from storage.erased_ranges import under
+from storage import keys
+from storage.database import directory
+from storage.database.engine import Batch, Engine
+from storage.database.sync_mark import read_mark
+from storage.erasure.erased_ranges import under
 from storage.errors import StoreDamaged
-from storage.format_upgrade import reading_rows
-from storage.map_conversion import write_new_maps
 from storage.store import Store
-from storage.sync_mark import read_mark
+from storage.versions.format_upgrade import reading_rows
+from storage.versions.map_conversion import write_new_maps
 
 _BATCH_SIZE_BYTES = 4 << 20
 

@@ -12,7 +12,6 @@ from collections.abc import Callable
 from node.ledger.closed_periods import why_closed
 from node.ledger.committer import CommitError, Overloaded
 from storage.capacity import counted, quota_refusal
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     Command,
     CreateIndex,
@@ -26,8 +25,9 @@ from storage.commands import (
     UndropTable,
 )
 from storage.ledger_state import LedgerState
-from storage.legacy import legacy_at
 from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
+from storage.versions.legacy import legacy_at
 
 QUOTA_MARGIN_SIZE_BYTES_MIN = 64 << 20
 """Table changes and DELETE statements may take a ledger to `quota + max(quota, this value)` bytes."""

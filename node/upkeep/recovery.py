@@ -34,8 +34,6 @@ from stele.format.names import OWN_LEDGERS
 from stele.format.times import format_time, parse_time
 from stele.query.postgres.identity import identity_of
 from stele.verify.key_history import KEYS_TABLE
-from storage import directory
-from storage.cache_sizes import CacheSizes
 from storage.commands import (
     Command,
     CreateTable,
@@ -45,9 +43,11 @@ from storage.commands import (
     decode_group,
     encode_group,
 )
+from storage.database import directory
+from storage.database.cache_sizes import CacheSizes
 from storage.errors import ClockBehind, NotAStore
-from storage.format_upgrade import Progress
 from storage.store import LedgerInfo, Store, lost_writes
+from storage.versions.format_upgrade import Progress
 
 RECOVERIES_TABLE = "recoveries"
 """A table of the ledger $system that records recoveries: who, when, lost members and shared blocks."""

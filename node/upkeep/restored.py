@@ -17,10 +17,10 @@ from consensus.wire.probe import Presence
 from node.config import Config
 from node.upkeep.membership import probe_members, with_addresses
 from stele.backup.mark import RESTORE_MARK
-from storage import directory
+from storage.database import directory
 from storage.errors import RecoveryNeeded
-from storage.format_upgrade import Progress
 from storage.store import Store
+from storage.versions.format_upgrade import Progress
 
 _log = structlog.get_logger("node")
 

@@ -15,8 +15,8 @@ import msgspec
 import structlog
 
 from node.upkeep.scrub_progress import save_progress
-from storage import directory
 from storage.check.scrub_adopted import AdoptedTree, TreeProgress
+from storage.database import directory
 from storage.errors import StorageError
 from storage.index.definition import Index
 from storage.ledger_state import LedgerState, TableState

@@ -15,9 +15,9 @@ import structlog
 
 from node.trust.checkpoints import Checkpoints
 from node.upkeep.scrub_progress import LedgerProgress, Progress, ProgressFile
-from storage import directory
 from storage.check.scrub import check_block, check_checkpoint
 from storage.check.scrub_trees import check_tree_row_at, tree_rows
+from storage.database import directory
 from storage.errors import StorageError
 from storage.statemap.stored import POSITIONS_END, checked_part
 from storage.store import Store

@@ -21,7 +21,7 @@ from node.background import on_thread
 from storage.check.findings import Progress
 from storage.errors import SnapshotInvalid, StorageError, StoreDamaged
 from storage.snapshot.outgoing import SnapshotCancelled, StoreSnapshot, StoreSnapshots
-from storage.snapshot.received import ReceivedSnapshot
+from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.store import Store
 
 T = TypeVar("T")

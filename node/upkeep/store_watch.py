@@ -11,10 +11,10 @@ from consensus.membership import Membership
 from node.background import on_thread
 from node.config import Config
 from node.fatal import BEGIN_ANEW_ADVICE
-from storage import directory
+from storage.database import directory
+from storage.database.sync_mark import SyncMark
 from storage.errors import StoreMissing
 from storage.store import Store
-from storage.sync_mark import SyncMark
 
 STORE_WATCH_INTERVAL_S = 1.0
 

@@ -12,9 +12,9 @@ import structlog
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from node.ledger.committer import CommitError
 from node.notices import VersionKnown, decode_notice, encode_notice, is_about_versions
-from storage.command_versions import least_version
 from storage.commands import Command, CreateTable, RequireVersion
 from storage.outcomes import Outcome
+from storage.versions.command_versions import least_version
 
 _log = structlog.get_logger("node.upgrading")
 

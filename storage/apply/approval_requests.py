@@ -51,8 +51,8 @@ from storage.commands import (
 )
 from storage.errors import no_branch_for
 from storage.ledger_state import LedgerState, TableState
-from storage.legacy import is_twin
 from storage.outcomes import LedgerChanged, Outcome, Refused
+from storage.versions.legacy import is_twin
 
 _NONCE_LENGTH = 32
 _OVERLOADED = Refused("overloaded", "concurrent writes have too many signatures; repeat this one")

@@ -9,8 +9,8 @@ from storage.apply.transact import append_record
 from storage.apply.transition import Transition
 from storage.commands import CloseTime, CorrectTime
 from storage.ledger_state import LedgerState
-from storage.legacy import prolonged_days
 from storage.outcomes import Committed, LedgerChanged, Refused
+from storage.versions.legacy import prolonged_days
 
 
 def close_time(state: LedgerState, transition: Transition, command: CloseTime) -> LedgerChanged:

@@ -51,13 +51,13 @@ from storage.commands import (
     UndropTable,
     UndropWithIndexes,
 )
+from storage.erasure.holds import opened_holds
 from storage.errors import TableDropped, no_branch_for
-from storage.holds import opened_holds
 from storage.index.change_log import NO_LOG
 from storage.index.definition import BEGUN, RESTORING, Index, Progress
 from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState
-from storage.legacy import is_twin, waived_for
 from storage.outcomes import LedgerChanged, Outcome, Refused
+from storage.versions.legacy import is_twin, waived_for
 
 _OfKeeping = SetRetention | PlaceHold | ConcealHold | ReleaseHold
 _OfRules = _OfKeeping | SetApprovals | DeclareTable
@@ -348,7 +348,7 @@ def end_indexes(state: LedgerState, transition: Transition, table: TableState, b
     """Drops the indexes in `before` that the table's new catalogue entry lacks."""
     for index in before:
         if table.indexes.get(index.definition.name) is not index:
-            # Its bytes leave the files later (storage/clearing.py).
+            # Its bytes leave the files later (storage/erasure/clearing.py).
             give_up(state, transition, table, index, Progress("dropped"))
 
 

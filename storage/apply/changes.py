@@ -14,7 +14,7 @@ from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure
 from stele.format.names import table_number
 from storage import keys, limits, rows
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.keys import end_of
 from storage.ledger_state import LedgerState, TableState, stored_block
 

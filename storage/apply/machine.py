@@ -39,7 +39,6 @@ from storage.apply.transact import extend_journal, refusal, transact
 from storage.apply.transition import Dispute, Transition
 from storage.apply.undated import UndatedEntry
 from storage.apply.well_formed import malformed
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     BuildIndex,
     CloseTime,
@@ -62,15 +61,16 @@ from storage.commands import (
     UndatedGroup,
     decode_group,
 )
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import FormatUnknown, InvariantBroken, LedgerImporting, LedgerReplaced, no_branch_for
 from storage.ledger_state import LedgerState, new_tree
-from storage.legacy import legacy_at
 from storage.lifecycle import PERMITTED
 from storage.outcomes import Committed, LedgerChanged, Outcome, Refused
 from storage.statemap import saved_tree
 from storage.statemap.nodes import NodeCache
 from storage.statemap.state_map import StateMap
+from storage.versions.command_versions import LATEST_VERSION
+from storage.versions.legacy import legacy_at
 
 _RECOVERED = Refused("approval-refused", "the cluster was recovered: ask for approvals again")
 _ID_USED = Refused("transaction-id-used", "another transaction has this id; nothing was written")

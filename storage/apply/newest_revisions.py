@@ -9,7 +9,7 @@ from operator import itemgetter
 
 from storage import keys, rows
 from storage.apply.transition import Transition
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.ledger_state import TableState
 

@@ -12,7 +12,8 @@ from stele.format.erasure import is_expiry
 from stele.format.merkle import leaf_hash
 from storage import keys, rows
 from storage.approval_requests import decode_request, pending
-from storage.disk import Disk
+from storage.database.disk import Disk
+from storage.erasure.retention import find_written_at_us
 from storage.errors import InvariantBroken
 from storage.index import change_log
 from storage.index.definition import decode_progress
@@ -28,7 +29,6 @@ from storage.ledger_state import (
     replaced_table,
     stored_block,
 )
-from storage.retention import find_written_at_us
 from storage.statemap import saved_tree
 from storage.statemap.nodes import NodeCache
 from storage.statemap.state_map import StateMap

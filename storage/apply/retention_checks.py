@@ -15,11 +15,11 @@ from storage import keys, rows
 from storage.apply.system_facts import StoredFacts
 from storage.apply.transition import Transition
 from storage.commands import Expiry
+from storage.erasure.holds import opened_holds
+from storage.erasure.retention import deletable_at_us
 from storage.errors import InvariantBroken
-from storage.holds import opened_holds
 from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, decode_entry, last_change, table_changed
 from storage.outcomes import Refused
-from storage.retention import deletable_at_us
 
 
 def contents_kept(

@@ -26,7 +26,7 @@ from storage.capacity import table_refusal
 from storage.commands import ImportedRevision
 from storage.journal.blocks import Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState, decode_entry
-from storage.legacy import Legacy
+from storage.versions.legacy import Legacy
 
 Spend = Callable[[Sequence[Signature]], None]
 """Called before signatures are verified. May raise to limit the work."""

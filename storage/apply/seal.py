@@ -13,7 +13,7 @@ from storage.apply.index_roots import BY_CLUSTER, derived_id, write_roots
 from storage.apply.transact import extend_journal
 from storage.apply.transition import Dispute, Transition
 from storage.commands import Seal
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState, stored_blocks
 from storage.outcomes import Committed, Outcome, Refused

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Mapping
 
 from storage import keys, limits
 from storage.commands import Command, Transact
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.ledger_state import LedgerState
 
 

@@ -31,11 +31,11 @@ from storage.apply.transition import Transition
 from storage.apply.updates import evaluated
 from storage.capacity import counted, quota_refusal
 from storage.commands import Condition, Load, Operation, SignedOperation, Transact, Updating
+from storage.erasure.retention import writes_contents
 from storage.errors import BlockBackdated, InvariantBroken, TableDropped, no_branch_for
 from storage.keys import revision_suffix
 from storage.ledger_state import LedgerState, TableState, first_outcome
 from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Missing, Refused, Updated
-from storage.retention import writes_contents
 from storage.rows import OP_NUMBERS, encode_current, revision_head, state_entry
 
 _PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]

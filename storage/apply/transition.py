@@ -15,13 +15,13 @@ from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply.changes import Changes
 from storage.apply.stored_rows import StoredRows
-from storage.disk import Disk
-from storage.erased_counts import ErasedTally
+from storage.database.disk import Disk
+from storage.erasure.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.index.step import IndexStep
 from storage.ledger_state import LedgerState, TableState, idempotency_key_of
-from storage.legacy import legacy_at
 from storage.outcomes import Committed, Refused
+from storage.versions.legacy import legacy_at
 
 _LINE_MAX = 1 << 63
 

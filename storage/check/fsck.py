@@ -17,7 +17,7 @@ from tempfile import gettempdir
 
 import msgspec
 
-from storage import directory, keys, rows
+from storage import keys, rows
 from storage.check.findings import (
     RAFT_LOG_PLACE,
     STORE_FORMAT_PLACE,
@@ -35,11 +35,12 @@ from storage.check.fsck_revisions import check_revisions
 from storage.check.fsck_scratch import scratch_rows
 from storage.check.fsck_sorted import SortedRevisions
 from storage.check.fsck_state import ReplayedState
-from storage.engine import Engine, RaftRows, linked
-from storage.erased_ranges import under
+from storage.database import directory
+from storage.database.engine import Engine, RaftRows, linked
+from storage.database.sync_mark import read_mark
+from storage.erasure.erased_ranges import under
 from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreDamaged, StoreInUse
-from storage.format_upgrade import FORMAT_15, ONE_WAY_FORMATS, STORE_FORMAT, why_unreadable
-from storage.sync_mark import read_mark
+from storage.versions.format_upgrade import FORMAT_15, ONE_WAY_FORMATS, STORE_FORMAT, why_unreadable
 
 __all__ = [
     "CheckLog",

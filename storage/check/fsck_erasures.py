@@ -11,9 +11,9 @@ from stele.format.names import table_number
 from storage import keys, rows
 from storage.check.findings import FsckReport
 from storage.check.fsck_scratch import AWAITING_ERASURE, ScratchRows
-from storage.disk import differences
-from storage.engine import Engine
-from storage.erased_ranges import under
+from storage.database.disk import differences
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
 from storage.journal.blocks import Leaf
 
 _DOCUMENT_AT = len(AWAITING_ERASURE) + rows.SALT_SIZE_BYTES

@@ -22,7 +22,7 @@ from storage.check.findings import FsckReport, Progress
 from storage.check.fsck_erasures import SeenErasures
 from storage.check.fsck_scratch import ScratchRows
 from storage.check.fsck_sorted import SortedRevisions, revision_digest
-from storage.engine import Engine
+from storage.database.engine import Engine
 from storage.journal.blocks import Leaf, decode_leaf
 from storage.journal.tree import JournalTree
 from storage.ledger_state import LedgerState

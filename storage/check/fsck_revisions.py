@@ -8,8 +8,8 @@ from storage import keys, rows
 from storage.check.findings import FsckReport, Progress, with_progress
 from storage.check.fsck_journal import CheckedJournal, JournalCheck
 from storage.check.fsck_scratch import ScratchRows
-from storage.engine import Engine
-from storage.erased_counts import ErasedTally
+from storage.database.engine import Engine
+from storage.erasure.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.ledger_state import stored_block
 

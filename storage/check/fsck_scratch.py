@@ -24,7 +24,7 @@ _CACHE_SIZE_KIB = 32 << 10
 class ScratchRows:
     """Ordered rows in SQLite. They stay in memory until its cache is full.
 
-    Implements `Rows` and `Batch` of storage/disk.py. Writes take effect at once.
+    Implements `Rows` and `Batch` of storage/database/disk.py. Writes take effect at once.
     """
 
     def __init__(self, database: sqlite3.Connection) -> None:

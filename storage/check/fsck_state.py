@@ -10,15 +10,15 @@ from stele.format.state_map import key_hash, pack_row
 from storage import keys, limits, rows
 from storage.check.findings import FsckReport
 from storage.check.fsck_scratch import UNSEALED, ScratchRows
-from storage.disk import differences
-from storage.engine import Engine
-from storage.erased_ranges import under
+from storage.database.disk import differences
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
 from storage.errors import InvariantBroken
-from storage.format_upgrade import FORMAT_15, reading_rows
-from storage.map_conversion import build_from_old
 from storage.statemap.nodes import NodeCache, name_of
 from storage.statemap.state_map import SealedRows, StateMap, StoredNodes
 from storage.statemap.tree import StateTree
+from storage.versions.format_upgrade import FORMAT_15, reading_rows
+from storage.versions.map_conversion import build_from_old
 
 _CACHE_SIZE_BYTES = 16 << 20
 """The cache of a replayed map. Keys are hashed, so a larger cache would not help a large ledger."""

@@ -23,7 +23,7 @@ from stele.rules.provable import Provable, RootDocument, root_key
 from stele.rules.system import system_kind
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.definition import Index
 from storage.index.provable import HEAD, NODES, STAGED, Head, Leaves, decode_head, decode_staged, node_key

@@ -16,7 +16,7 @@ from stele.format.merkle import leaf_hash, root_of_leaves
 from stele.format.names import table_number
 from stele.format.tiles import TILE_HEIGHT, TILE_WIDTH
 from storage import keys, rows
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.journal.tree import TILE_SIZE_BYTES, Tile, split_tile

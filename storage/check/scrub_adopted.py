@@ -20,7 +20,7 @@ from stele.format.limits import TREE_BUCKET_ENTRIES_MAX
 from storage import keys, rows
 from storage.check.fsck_trees import DAMAGE, TreeEntries
 from storage.check.scrub_trees import is_intact_bucket
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.definition import Index
 from storage.index.provable import HEAD, decode_head, node_key

@@ -10,7 +10,7 @@ from stele.format.index_tree import Bucket, Inner, TreeDamaged, node_of, root_of
 from stele.rules.provable import RootDocument
 from storage import keys
 from storage.check.fsck_trees import root_document
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.provable import HEAD, NODES, decode_head, node_key
 from storage.ledger_state import LedgerState

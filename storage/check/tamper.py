@@ -15,8 +15,9 @@ from stele.format.index_keys import scalars_size_bytes
 from stele.format.index_tree import Bucket, node_of
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, KEY_HASH_BITS, ROW_SIZE_BYTES, key_hash
-from storage import directory, keys
-from storage.engine import Batch
+from storage import keys
+from storage.database import directory
+from storage.database.engine import Batch
 from storage.errors import StorageError
 from storage.index.provable import NODES
 from storage.journal.blocks import Journal

@@ -8,7 +8,7 @@ from itertools import islice
 
 from stele.format.index_keys import Range
 from storage import keys
-from storage.disk import FrozenRows
+from storage.database.disk import FrozenRows
 from storage.index import change_log
 from storage.index.definition import Index
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from weakref import WeakKeyDictionary
 
 from storage import limits
-from storage.disk import Disk
+from storage.database.disk import Disk
 
 _OVERHEAD_SIZE_BYTES = 200
 """Estimated memory overhead of the Python objects for one cache entry."""

@@ -18,7 +18,7 @@ from stele.format.index_tree import Changes, IndexTree, TreeDamaged, tag_of
 from stele.format.merkle import leaf_hash
 from stele.rules.provable import RootDocument
 from storage import keys, rows
-from storage.disk import Batch, Disk
+from storage.database.disk import Batch, Disk
 from storage.errors import InvariantBroken
 from storage.index.node_cache import NodeCache
 

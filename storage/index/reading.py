@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 
 from stele.rules.index_layout import Layout
 from storage import keys
-from storage.disk import FrozenRows
+from storage.database.disk import FrozenRows
 from storage.index import change_log
 from storage.index.definition import Index
 from storage.index.removed_entries import RemovedEntries

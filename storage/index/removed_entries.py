@@ -24,8 +24,8 @@ import msgspec
 from stele.format.index_keys import encode
 from stele.rules.index_layout import Document
 from storage import keys, rows
-from storage.disk import Cursor, Disk
-from storage.erased_counts import erased_count
+from storage.database.disk import Cursor, Disk
+from storage.erasure.erased_counts import erased_count
 from storage.errors import InvariantBroken
 from storage.index.definition import Index
 from storage.index.survey import Survey

@@ -6,7 +6,7 @@ from functools import partial
 
 from stele.format.index_keys import scalars_size_bytes
 from storage import keys, rows
-from storage.disk import Disk, FrozenRows
+from storage.database.disk import Disk, FrozenRows
 from storage.errors import InvariantBroken
 from storage.index.definition import Index
 from storage.index.provable import Leaves, node_key

@@ -7,7 +7,7 @@ from operator import attrgetter
 
 from stele.format.index_tree import Changes
 from storage import keys, limits
-from storage.disk import Batch, Cursor, Disk
+from storage.database.disk import Batch, Cursor, Disk
 from storage.index import change_log
 from storage.index.change_log import BlockChanges, DocumentChange
 from storage.index.definition import Index, Progress, encode_progress

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 from storage import keys
-from storage.engine import Engine
-from storage.failures import failure
+from storage.database.engine import Engine
+from storage.database.failures import failure
 
 _FOOTER = struct.Struct("<x40sIQ")
 """The handles of the metaindex and the index, the format's version, and the magic number."""

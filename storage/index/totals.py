@@ -7,7 +7,7 @@ from collections.abc import Callable
 from stele.format.index_keys import Range
 from stele.rules.index_layout import Document
 from storage import keys, limits
-from storage.disk import Rows
+from storage.database.disk import Rows
 from storage.index import change_log
 from storage.index.definition import Index
 from storage.index.reading import described

@@ -12,8 +12,8 @@ from stele.format.names import table_name, table_number
 from stele.format.signed_write import Signed
 from stele.wire.journal import Departure
 from storage import keys, rows
-from storage.disk import Disk
-from storage.erased_counts import erased_sides
+from storage.database.disk import Disk
+from storage.erasure.erased_counts import erased_sides
 from storage.errors import BlockUnknown, InvariantBroken
 from storage.ledger_state import LedgerState, stored_block, stored_blocks
 from storage.scans import LEAF_MAX, revision_of

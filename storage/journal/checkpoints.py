@@ -11,7 +11,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from storage import keys, rows
-from storage.disk import Disk
+from storage.database.disk import Disk
 
 
 class Cosignature(NamedTuple):

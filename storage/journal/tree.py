@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 
 from stele.format.merkle import consistency_proof, inclusion_proof, node_hash, tree_root
 from stele.format.tiles import TILE_HEIGHT, TILE_WIDTH
-from storage.cache_sizes import OF_TOOLS
+from storage.database.cache_sizes import OF_TOOLS
 from storage.errors import InvariantBroken
 
 HASH_SIZE_BYTES = 32

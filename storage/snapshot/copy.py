@@ -7,8 +7,8 @@ import re
 from pathlib import Path
 from typing import NamedTuple
 
-from storage import directory
-from storage.engine import Engine, check_table_file
+from storage.database import directory
+from storage.database.engine import Engine, check_table_file
 from storage.errors import StoreDamaged
 from storage.snapshot.outgoing import copy_database
 from storage.snapshot.sequence import FILE_NAME

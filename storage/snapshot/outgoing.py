@@ -6,8 +6,9 @@ import threading
 from pathlib import Path
 from typing import NamedTuple
 
-from storage import directory, keys, limits, rows
-from storage.engine import Engine, check_table_file
+from storage import keys, limits, rows
+from storage.database import directory
+from storage.database.engine import Engine, check_table_file
 from storage.errors import StorageError, StorageFailed, StoreDamaged
 from storage.snapshot.sequence import SequenceReader
 

@@ -22,8 +22,8 @@ import msgspec
 from msgspec import Meta
 
 from storage import limits
+from storage.database.system import prefetch
 from storage.errors import SnapshotInvalid
-from storage.system import prefetch
 
 _LENGTH_SIZE_BYTES = 4
 FILE_NAME = (

@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 
 from storage import keys
-from storage.disk import Disk, Rows
+from storage.database.disk import Disk, Rows
 from storage.rows import Sealed
 from storage.statemap.tree import StateTree
 

@@ -33,7 +33,7 @@ from stele.format.state_map import (
     split,
 )
 from storage import keys
-from storage.disk import Batch
+from storage.database.disk import Batch
 from storage.statemap.nodes import (
     BUCKET,
     GRANDCHILD_AT,

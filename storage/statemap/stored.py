@@ -8,7 +8,7 @@ from typing import Final
 
 from stele.format.state_map import BITS_PER_LEVEL, BUCKET_HEAD_SIZE_BYTES, BUCKET_PREFIX, CHILDREN, EMPTY
 from storage import keys
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.rows import Sealed
 from storage.statemap import saved_tree

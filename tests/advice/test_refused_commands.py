@@ -9,8 +9,8 @@ from msgspec.structs import astuple, replace
 from stele.format.signing import sign_statement
 from stele.rules.declaration import Declaration, Field, Reference
 from storage import commands, limits
-from storage.command_versions import LATEST_VERSION
 from storage.commands import Condition, Erase, Import, SignApproval
+from storage.versions.command_versions import LATEST_VERSION
 from tests.advice.following import advised
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers
 from tests.storage.apply.test_approval_requests import ask_to_put, sign

@@ -7,7 +7,8 @@ from rocksdict import AccessType, Rdict
 
 from chaos.checkers.replicas import check_disks
 from chaos.faults import disks
-from storage import directory, keys
+from storage import keys
+from storage.database import directory
 from tests.storage.driver import Driver
 
 

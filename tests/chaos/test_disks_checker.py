@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from chaos.checkers.replicas import check_disks
-from storage import directory
+from storage.database import directory
 from tests.storage.driver import Driver
 
 

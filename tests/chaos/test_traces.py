@@ -7,7 +7,7 @@ import pytest
 
 from chaos.checkers.replicas import check_erased
 from chaos.checkers.traces import files_with, search_bytes, search_files
-from storage.engine import Engine
+from storage.database.engine import Engine
 
 NAMES = [b"Erika Mustermann, patient %05d." % number for number in range(3_000)]
 ABSENT = b"Erika Mustermann, patient 99999."

@@ -14,7 +14,7 @@ import pytest
 
 from node.upkeep.clocks import Clocks
 from stele.client import BlockingLedger, Revision, TableRules
-from storage.retention import DAY_US
+from storage.erasure.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.client.malice import lie_about
 from tests.node.served import ServedNode

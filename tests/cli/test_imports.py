@@ -22,8 +22,8 @@ from stele.client import BlockingLedger
 from stele.format.canonical import canonicalize
 from storage.apply.imported import import_blocks
 from storage.check import fsck
+from storage.erasure.retention import DAY_US
 from storage.outcomes import Outcome
-from storage.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.node.served import ServedNode
 from tests.platforms import is_open

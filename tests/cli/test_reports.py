@@ -24,7 +24,7 @@ from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify import shape
 from stele.verify.history import CATALOGUE
 from stele.verify.note import VerifierKey
-from storage.retention import DAY_US
+from storage.erasure.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.node.guarded import Guarded
 from tests.node.served import ServedNode

@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 from consensus.driver import Driver
-from storage.engine import RaftRows
+from storage.database.engine import RaftRows
 
 
 def slow_down(settings: Path) -> None:

@@ -4,7 +4,7 @@ import signal
 import threading
 
 from node.cli.main import main
-from storage.snapshot.received import ReceivedSnapshot
+from storage.snapshot.received.receiver import ReceivedSnapshot
 
 _complete, _released = ReceivedSnapshot.complete, threading.Event()
 

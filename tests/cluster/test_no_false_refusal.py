@@ -16,8 +16,8 @@ from itertools import count, cycle
 import pytest
 
 from chaos.lab import shim
-from storage import directory
 from storage.check import fsck
+from storage.database import directory
 from tests.cluster.members import LEDGER
 from tests.cluster.powered import Powered
 from tests.house.tree import ROOT

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from node import fatal
-from storage import directory
 from storage.check import fsck
+from storage.database import directory
 from tests.cluster.members import Members
 from tests.forks import steled_command
 from tests.waiting import eventually

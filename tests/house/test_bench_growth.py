@@ -10,7 +10,7 @@ import pytest
 
 from bench import growth, limits
 from bench.connection import BenchmarkError
-from storage import directory
+from storage.database import directory
 from storage.errors import StoreInUse
 from tests.house.tree import ROOT
 from tests.waiting import eventually

@@ -31,15 +31,15 @@ MOVE_FILES = {
     "node/trust/keys/own_keys.py": "the next key, and the former one",
     "sdk/stele/audit/journal_copy.py": "received blocks that become evidence",
     "sdk/stele/backup/restore.py": "a store",
-    "storage/directory.py": "stores",
-    "storage/snapshot/received.py": "a store",
+    "storage/database/directory.py": "stores",
+    "storage/snapshot/received/receiver.py": "a store",
 }
 """The files that rename something that is already complete, and what they rename."""
 
 WRITE_IN_PLACE = {
     "node/query/worker.py": "a setting in /proc",
     "sdk/stele/sink/delta/folders.py": "data files, which count only once the Delta log names them",
-    "storage/snapshot/received.py": "parts of an unfinished snapshot",
+    "storage/snapshot/received/receiver.py": "parts of an unfinished snapshot",
 }
 
 READ_MESSAGES = {
@@ -51,7 +51,7 @@ READ_MESSAGES = {
     "sdk/stele/qldb/ion.py": "amazon.ion",
     "sdk/stele/source/database.py": "libpq, before it has connected",
     "sdk/stele/verify/shape.py": "msgspec, in the verifier",
-    "storage/failures.py": "RocksDB",
+    "storage/database/failures.py": "RocksDB",
     # Our own texts, where a release has fixed them.
     "node/service/stored_refusals.py": "what released commands store",
     "sdk/stele/client/documents/outside_writes.py": "the conflicts that released commands store",

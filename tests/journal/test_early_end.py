@@ -29,7 +29,7 @@ from stele.format.signed_write import ApprovalRule
 from stele.journal import Until, VerifiedExport, export_journal, import_export, importing, verify_journal
 from stele.journal.early_end import EarlyEnd
 from storage.check import fsck
-from storage.retention import DAY_US
+from storage.erasure.retention import DAY_US
 from storage.store import Store
 from tests.journal import test_moving
 from tests.journal.test_moving import Killed, key_of

@@ -12,8 +12,8 @@ import pytest
 import stele
 from stele.client import BlockingClient, FolderUnusable, Invalid, NotFound, SteleError
 from stele.local import user
-from storage.clean_end import has_ended_cleanly, record_clean_end
-from storage.engine import Engine, linked
+from storage.database.clean_end import has_ended_cleanly, record_clean_end
+from storage.database.engine import Engine, linked
 from storage.errors import StoreDamaged
 from tests.commands import stele as command
 from tests.local.processes import end_node

@@ -22,7 +22,7 @@ from node.api.edge import server
 from node.certificates import credential_files
 from node.service.views import Views
 from node.trust.keys.signing_keys import create_log_key
-from storage.engine import Engine
+from storage.database.engine import Engine
 from storage.errors import InvariantBroken
 from tests.node.api.test_bulk import Stream
 from tests.node.served import ServedNode

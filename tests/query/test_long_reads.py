@@ -25,8 +25,8 @@ from stele.query.plan.statement import plan
 from stele.query.syntax.declarations import parse_declaration
 from stele.query.values import timestamps
 from stele.query.values.model import Exact
-from storage.cache_sizes import CacheSizes
 from storage.commands import BuildIndex, Erase
+from storage.database.cache_sizes import CacheSizes
 from tests.query import random_queries
 from tests.query.test_transactions import _CALL, _done, _turn
 from tests.storage.driver import LEDGER, Driver, committed

@@ -9,15 +9,16 @@ from typing import NamedTuple
 
 import pytest
 
-from storage import directory, keys, limits
+from storage import keys, limits
 from storage.check import fsck
-from storage.downgrade import downgrade
-from storage.engine import Batch, Engine
-from storage.erased_ranges import under
+from storage.database import directory
+from storage.database.engine import Batch, Engine
+from storage.erasure.erased_ranges import under
 from storage.errors import DiskSpaceShort, InvariantBroken
-from storage.format_upgrade import FORMAT_15, STORE_FORMAT, format_of, silent
 from storage.statemap.tree import level_of
 from storage.store import Store
+from storage.versions.downgrade import downgrade
+from storage.versions.format_upgrade import FORMAT_15, STORE_FORMAT, format_of, silent
 from tests.releases import V0_6, python, tree_of
 from tests.releases.programs.proofs import checked_proofs, proofs_of
 from tests.releases.record import PROGRAMS

@@ -8,9 +8,10 @@ import pytest
 
 import stele
 from node.cli.main import app
-from storage import directory, keys
-from storage.format_upgrade import FORMAT_15, STORE_FORMAT, format_of
+from storage import keys
+from storage.database import directory
 from storage.store import Store
+from storage.versions.format_upgrade import FORMAT_15, STORE_FORMAT, format_of
 from tests.cluster.members import NODE_MODULE, Members
 from tests.commands import steled
 from tests.local.processes import wait_for_end
@@ -87,7 +88,7 @@ def test_a_downgrade_is_repeated_once_the_disk_has_room(data_dir, monkeypatch, c
 
 def test_a_downgrade_is_repeated_after_an_interruption(data_dir, monkeypatch, capsys):
     with monkeypatch.context() as patch:
-        patch.setattr("storage.engine.Engine.drop_map_family", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr("storage.database.engine.Engine.drop_map_family", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(SystemExit, match="130"):
             downgrade(data_dir)
     assert "repeat the command" in capsys.readouterr().err

@@ -9,7 +9,7 @@ from stele.format.cosignature import Cosigner
 from stele.verify import TrustPolicy, VerifierKey
 from stele.witness.records import WitnessDamaged, load_or_create_key
 from storage import keys
-from storage.engine import Batch, Engine
+from storage.database.engine import Batch, Engine
 from tests.cluster.members import Members
 from tests.node.served import ServedNode
 from tests.waiting import eventually

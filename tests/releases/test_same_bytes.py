@@ -13,13 +13,14 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from storage import directory, keys
+from storage import keys
 from storage.commands import decode_group
-from storage.downgrade import downgrade
-from storage.engine import Engine
-from storage.erased_ranges import under
-from storage.format_upgrade import silent
+from storage.database import directory
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
 from storage.store import Store
+from storage.versions.downgrade import downgrade
+from storage.versions.format_upgrade import silent
 from tests.forks import environment_of
 from tests.house.tree import ROOT
 from tests.releases import PREVIOUS, python_command, tree_of

@@ -16,7 +16,6 @@ from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Unapproved
 from stele.verify.saved_chain import mark, restored, saved
 from storage import limits
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     ConcealHold,
     CreateDeclaredTable,
@@ -32,7 +31,8 @@ from storage.commands import (
     SignedRelease,
 )
 from storage.errors import ClockBehind, RulesViolated
-from storage.legacy import SHARED_RULES_VERSION
+from storage.versions.command_versions import LATEST_VERSION
+from storage.versions.legacy import SHARED_RULES_VERSION
 from tests.storage.apply.signing import rule, set_rules, signed_operation, write
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.index.replica import Replica

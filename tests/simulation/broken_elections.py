@@ -20,7 +20,7 @@ from consensus.raft.replication import Replication
 from consensus.raft.roles import Roles
 from consensus.raft.start_wait import StartWait
 from consensus.raft.transfer import Transfer
-from storage.sync_mark import Position
+from storage.database.sync_mark import Position
 
 
 def lost_vote(patch: pytest.MonkeyPatch) -> None:

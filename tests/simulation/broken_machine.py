@@ -14,7 +14,7 @@ from stele.rules.table import TableEntry
 from storage.apply import approval_requests, signature_checks, transact
 from storage.apply.machine import LedgerMachine
 from storage.apply.transition import Transition
-from storage.disk import Batch, Disk
+from storage.database.disk import Batch, Disk
 from storage.statemap.nodes import BUCKET
 from storage.statemap.state_map import SealedRows
 

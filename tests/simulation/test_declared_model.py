@@ -24,9 +24,9 @@ from node.stamps import Stamps
 from stele.verify.chain import Chain
 from storage import limits
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION
 from storage.commands import Group, RequireVersion
 from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.driver import Driver
 from tests.storage.snapshot.test_snapshot import NEVER, made, own, send
 

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import pytest
 
-from storage.disk import Cursor
-from storage.engine import Engine
+from storage.database.disk import Cursor
+from storage.database.engine import Engine
 
 
 class CountedReads:

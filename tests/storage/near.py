@@ -13,7 +13,7 @@ from storage import keys
 from storage.apply import seal as sealing
 from storage.apply.machine import LedgerMachine
 from storage.commands import Command, CreateLedger, CreateTable, Operation, Seal, Transact, encode_group
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.ledger_state import LedgerState
 from storage.statemap.stored import POSITIONS_END, checked_part, rows_of
 

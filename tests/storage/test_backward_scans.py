@@ -8,7 +8,7 @@ from itertools import product
 import pytest
 
 from storage import limits
-from storage.engine import FrozenRows
+from storage.database.engine import FrozenRows
 from tests.storage.driver import LEDGER, Driver
 
 KEYS = ("a", "a b", "aa", "ab", "abc", "b", "bä", "z", "\U0001f600")

@@ -19,8 +19,8 @@ from stele.format.index_keys import encode
 from stele.rules.declaration import Declaration, Field
 from storage import keys, limits
 from storage.check import fsck
-from storage.clearing import PendingSummary
 from storage.commands import BuildIndex, CreateProvableIndex
+from storage.erasure.clearing import PendingSummary
 from storage.store import Store
 from tests.storage.apply.test_erasure import erase
 from tests.storage.driver import LEDGER, Driver, committed

@@ -11,7 +11,6 @@ import pytest
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from stele.format.signed_write import Signed
 from stele.query.syntax.declarations import parse_declaration
-from storage.command_versions import COMMAND_VERSIONS, LATEST_VERSION, least_version
 from storage.commands import (
     ChangeApprovals,
     Command,
@@ -36,6 +35,7 @@ from storage.commands import (
     Transact,
 )
 from storage.errors import FormatUnknown
+from storage.versions.command_versions import COMMAND_VERSIONS, LATEST_VERSION, least_version
 from tests.releases import DATA
 from tests.releases.programs.structs import COMMANDS
 from tests.storage.driver import Driver
@@ -97,12 +97,12 @@ def test_what_a_released_version_lacks_needs_a_newer_one(released: int) -> None:
     known, present = json.loads((DATA / f"protocol-{released}.json").read_text()), COMMANDS
     later = {each.__name__ for each, version in COMMAND_VERSIONS.items() if version > released}
     assert {each.__name__ for each in COMMAND_VERSIONS} - set(known) <= later, (
-        f"version {released} is released: give new commands a newer one in storage/command_versions.py"
+        f"version {released} is released: give new commands a newer one in command_versions.py"
     )
     added = {f"{name}.{field}" for name in known for field in set(present[name]) - set(known[name])}
     expected = {each for each, version in ADDED.items() if version > released and each.split(".")[0] in known}
     assert added == expected, (
-        f"version {released} is released: give new fields a newer one in storage/command_versions.py and here"
+        f"version {released} is released: give new fields a newer one in command_versions.py and here"
     )
 
 

@@ -18,16 +18,17 @@ from unittest.mock import Mock
 import pytest
 
 from chaos.checkers.traces import files_with, search_files
-from storage import directory, keys, limits
+from storage import keys, limits
 from storage.check import fsck
-from storage.engine import Batch, Engine
+from storage.database import directory
+from storage.database.engine import Batch, Engine
 from storage.errors import FormatUnknown, StorageFailed, StoreDamaged, StoreInUse
 from storage.store import Store
 
 WRITER = """
 import os, signal, sys
 from pathlib import Path
-from storage.engine import Batch, Engine
+from storage.database.engine import Batch, Engine
 engine = Engine(Path(sys.argv[1]))
 for n in range(50):
     batch = Batch()
@@ -39,7 +40,7 @@ os.kill(os.getpid(), signal.SIGKILL)
 REOPENER = """
 import sys
 from pathlib import Path
-from storage.engine import Engine
+from storage.database.engine import Engine
 for _ in range(2):
     engine = Engine(Path(sys.argv[1]))
     engine.raft_rows.write([(b"raft", b"y")])

@@ -4,11 +4,12 @@ import random
 
 import pytest
 
-from storage import format_upgrade, keys
+from storage import keys
 from storage.check import fsck
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
-from storage.engine import Batch
-from storage.erased_counts import ErasedTally, erased_count
+from storage.database.engine import Batch
+from storage.erasure.erased_counts import ErasedTally, erased_count
+from storage.versions import format_upgrade
 from tests.storage.driver import LEDGER, Driver, committed
 
 KEYS = ("a", "ab", "b", "c", "d")

@@ -9,7 +9,6 @@ from stele.rules.erasure import DAY_US
 from stele.rules.system import CONTEXTS_TABLE
 from storage import limits
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     CorrectTime,
     CreateSystemTable,
@@ -21,8 +20,9 @@ from storage.commands import (
     SetRetention,
     SignedRelease,
 )
-from storage.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
-from storage.expiry_search import SearchStep
+from storage.erasure.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
+from storage.erasure.expiry_search import SearchStep
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed
 

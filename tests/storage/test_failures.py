@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from storage.engine import Engine
+from storage.database.engine import Engine
+from storage.database.failures import failure
 from storage.errors import DiskSpaceShort, StorageFailed, StoreDamaged
-from storage.failures import failure
 from storage.store import Store
 
 

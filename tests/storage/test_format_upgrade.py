@@ -9,15 +9,22 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from storage import format_upgrade, keys, rows
+from storage import keys, rows
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION
 from storage.commands import Erase
-from storage.engine import Batch, Engine
+from storage.database.engine import Batch, Engine
 from storage.errors import FormatUnknown
-from storage.format_upgrade import STORE_FORMAT, UNCOUNTED_FORMAT, UNTALLIED_FORMATS, upgrade, upgrade_closed
-from storage.snapshot.received_check import check_received
+from storage.snapshot.received.check import check_received
 from storage.store import Store
+from storage.versions import format_upgrade
+from storage.versions.command_versions import LATEST_VERSION
+from storage.versions.format_upgrade import (
+    STORE_FORMAT,
+    UNCOUNTED_FORMAT,
+    UNTALLIED_FORMATS,
+    upgrade,
+    upgrade_closed,
+)
 from tests.releases import DATA
 from tests.releases.programs.structs import ROWS
 from tests.storage.driver import LEDGER, Driver, committed

@@ -6,16 +6,17 @@ from unittest.mock import Mock
 import pytest
 
 from stele.rules.declaration import Declaration, Field
-from storage import directory, keys, limits
+from storage import keys, limits
 from storage.check.fsck import check
 from storage.commands import BuildIndex, DropLedger, Erase, SetLedger
-from storage.downgrade import downgrade
-from storage.engine import Engine
-from storage.erased_ranges import under
+from storage.database import directory
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
 from storage.errors import StorageFailed
-from storage.format_upgrade import silent
 from storage.learned import Learned, load_learned, save_learned
 from storage.store import Store
+from storage.versions.downgrade import downgrade
+from storage.versions.format_upgrade import silent
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.snapshot import install_in_place

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from storage import keys, limits
-from storage.engine import Engine
+from storage.database.engine import Engine
 from storage.errors import StorageFailed
 
 NODE, DEEP_NODE = keys.state_node(1, 1), keys.state_node(1, 1 << 200)

@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from storage import directory
+from storage.database import directory
 from storage.store import Store
 from tests.storage.test_sync_mark import contents
 

@@ -10,10 +10,11 @@ from random import Random
 import pytest
 
 from stele.format.index_keys import Range, encode
-from storage import engine as engine_module
-from storage import keys, sparse_ranges
-from storage.engine import Engine
-from storage.erased_ranges import under
+from storage import keys
+from storage.database import engine as engine_module
+from storage.database import sparse_ranges
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
 from tests.storage.index.replica import Replica, read
 
 INDEX = keys.index_entries(1, 2, 3)

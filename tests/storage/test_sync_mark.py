@@ -10,10 +10,10 @@ import pytest
 from consensus.log.durable_log import DurableLog
 from consensus.log.record import Kind
 from storage.check import fsck
-from storage.engine import Engine
+from storage.database.engine import Engine
+from storage.database.sync_mark import read_mark
 from storage.errors import StoreDamaged
 from storage.store import Store
-from storage.sync_mark import read_mark
 
 
 def append(store, count=1, seed=1):

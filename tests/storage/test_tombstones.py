@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from storage import keys
-from storage.engine import Engine
-from storage.erased_ranges import under
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
 from storage.index.tombstones import Tombstones
 
 DELETED = {keys.index_entries(1, 2, 3), keys.index_tree(1, 2, 3)}

@@ -18,7 +18,7 @@ from stele.format.limits import SIGNATURES_PER_WRITE_MAX, VERIFIER_KEY_LENGTH_MA
 from stele.format.signed_write import ApprovalRule
 from stele.wire.approvals import RulesAnswer
 from storage.commands import ChangeApprovals
-from storage.retention import TableRules
+from storage.erasure.retention import TableRules
 
 ROUTES = Routes("approvals", "/v1/ledgers/{ledger}/tables/{table}")
 

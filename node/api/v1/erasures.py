@@ -31,7 +31,7 @@ from stele.format.times import datetime_of
 from stele.wire.retention import Erasure, ErasureReplica
 from storage.apply.moving import stopped_by
 from storage.commands import Erase
-from storage.directory import unused_databases
+from storage.database.directory import unused_databases
 from storage.errors import LedgerUnknown
 from storage.store import ErasureInfo, Store
 

@@ -38,7 +38,7 @@ from node.upkeep.resources import few_open_files
 from node.upkeep.snapshots import Sink
 from node.upkeep.upgrading import Upgrading
 from stele.wire.cluster import ClusterStatus, Readiness
-from storage.directory import unused_databases
+from storage.database.directory import unused_databases
 from storage.store import Store
 
 API_VERSION = "v1"

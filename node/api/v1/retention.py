@@ -27,7 +27,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey, parse_signature_line, split_note
 from stele.wire import retention as wire
 from storage.commands import ConcealHold, PlaceHold, PlaceHoldById, ReleaseHold, SetRetention, SignedRelease
-from storage.retention import TableRules
+from storage.erasure.retention import TableRules
 
 ROUTES = Routes("retention", "/v1/ledgers/{ledger}/tables/{table}")
 

@@ -14,7 +14,7 @@ from typing import Any
 
 def acknowledge_before_sync() -> None:
     """The log's writes are left to the operating system."""
-    from storage.engine import RaftRows
+    from storage.database.engine import RaftRows
 
     RaftRows.sync = lambda self: None  # type: ignore[method-assign]
 

@@ -26,7 +26,7 @@ from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_receipt
 from stele.wire.retention import Erasure
-from storage import directory
+from storage.database import directory
 from tests.node.served import Answer, ServedNode
 from tests.waiting import eventually
 

@@ -27,7 +27,7 @@ SECRET = "Erika Mustermann, Heidestrasse 17"
 
 
 def set_day(monkeypatch: pytest.MonkeyPatch, seconds: int) -> None:
-    for module in ("storage.retention", "stele.rules.erasure", "node.upkeep.retention_expiry"):
+    for module in ("storage.erasure.retention", "stele.rules.erasure", "node.upkeep.retention_expiry"):
         monkeypatch.setattr(f"{module}.DAY_US", seconds * 1_000_000)
 
 

@@ -20,9 +20,10 @@ from node.upkeep.recovery import recover
 from stele.backup.repository import BackupFile, Repository
 from stele.client import BlockingClient
 from stele.rules.provable import RootDocument
-from storage import directory, keys
+from storage import keys
 from storage.check import tamper
-from storage.engine import Batch
+from storage.database import directory
+from storage.database.engine import Batch
 from storage.index.provable import StoredTree
 from storage.store import Store
 from tests.commands import stele

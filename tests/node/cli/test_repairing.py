@@ -7,7 +7,7 @@ import pytest
 from node.cli import repairing
 from storage import keys
 from storage.check import fsck_journal
-from storage.engine import Engine
+from storage.database.engine import Engine
 from tests.storage.driver import Driver, committed
 
 BLOCKS = 20

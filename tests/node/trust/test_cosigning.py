@@ -33,7 +33,7 @@ from storage.commands import (
     Seal,
     SetLedger,
 )
-from storage.engine import Batch
+from storage.database.engine import Batch
 from storage.errors import InvariantBroken
 from storage.journal.checkpoints import CheckpointRows
 from tests.node.cosigners import LEDGER, CosigningNode, World, at_once, ed25519_of

@@ -9,8 +9,8 @@ import pytest
 
 from node.upkeep.backdating import Backdating
 from storage.commands import CorrectTime, CreateLedger
+from storage.erasure.retention import DAY_US
 from storage.errors import BlockBackdated
-from storage.retention import DAY_US
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.snapshot.test_protected import install, leader_of
 

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 from node.upkeep import erasing
 from stele.client import BlockingClient
-from storage.directory import COPIES
+from storage.database.directory import COPIES
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 

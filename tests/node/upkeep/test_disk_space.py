@@ -23,7 +23,7 @@ from storage.commands import (
     SetLedger,
     Transact,
 )
-from storage.engine import Engine
+from storage.database.engine import Engine
 from tests.node.served import ServedNode
 
 RESERVE_MIB = 512

@@ -13,7 +13,7 @@ import pytest
 from node.upkeep import erasing
 from node.upkeep.erasing_pause import PAUSE_FILE, PauseFile
 from storage import rows
-from storage.clearing import PendingIndex
+from storage.erasure.clearing import PendingIndex
 from storage.errors import RewriteDeferred
 from tests.storage.driver import LEDGER, Driver
 

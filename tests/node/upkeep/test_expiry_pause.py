@@ -62,7 +62,7 @@ class Site:
         return node
 
     def age(self):
-        for module in ("storage.retention", "stele.rules.erasure", "node.upkeep.retention_expiry"):
+        for module in ("storage.erasure.retention", "stele.rules.erasure", "node.upkeep.retention_expiry"):
             self.monkeypatch.setattr(f"{module}.DAY_US", 1)
 
     def set_clock(self, ahead_s):

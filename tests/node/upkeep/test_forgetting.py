@@ -15,13 +15,13 @@ from node.fatal import FATAL_EXIT_CODE, ending_of
 from node.upkeep.recovery import NotRecovered, open_store, recover
 from stele.backup.mark import RESTORE_MARK
 from stele.client import BlockingClient
-from storage import directory
 from storage.check import fsck
 from storage.check.findings import no_progress
-from storage.downgrade import downgrade
+from storage.database import directory
 from storage.errors import RecoveryNeeded, StoreDamaged, StoreRemoved
-from storage.format_upgrade import silent
 from storage.store import Store
+from storage.versions.downgrade import downgrade
+from storage.versions.format_upgrade import silent
 from tests.commands import steled
 from tests.node.served import ServedNode
 

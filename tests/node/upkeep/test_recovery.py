@@ -39,8 +39,8 @@ from stele.report.findings import now
 from storage import keys
 from storage.check import fsck
 from storage.commands import CloseTime, Operation, Transact, encode_group
+from storage.erasure.retention import DAY_US
 from storage.errors import NotAStore, RestoreUnfinished
-from storage.retention import DAY_US
 from storage.store import Store
 from tests.node.served import ServedNode
 from tests.ports import free_port

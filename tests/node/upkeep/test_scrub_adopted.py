@@ -11,15 +11,15 @@ import pytest
 from node.upkeep.scrub_adopted import AdoptedTrees
 from node.upkeep.scrubbing import Scrubbing
 from stele.rules.declaration import Declaration
-from storage import directory
 from storage.check import scrub_adopted
 from storage.check.fsck_trees import TreeEntries
 from storage.check.scrub_adopted import AdoptedTree, TreeProgress
-from storage.command_versions import LATEST_VERSION
 from storage.commands import BuildIndex, Erase, RequireVersion, SetRetention
+from storage.database import directory
 from storage.errors import InvariantBroken
 from storage.index.provable import StoredTree
-from storage.snapshot.received_progress import RepeatedProgress
+from storage.snapshot.received.progress import RepeatedProgress
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.check.test_trees import FIELDS, create_index, posting, provable
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.index.replica import TABLE

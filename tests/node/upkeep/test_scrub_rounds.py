@@ -11,7 +11,7 @@ from node.upkeep.scrub_progress import PROGRESS_FILE
 from node.upkeep.scrubbing import Scrubbing
 from storage import keys
 from storage.check.scrub_trees import tree_rows
-from storage.engine import Batch, Engine
+from storage.database.engine import Batch, Engine
 from tests.storage.driver import LEDGER, Driver
 
 pytestmark = pytest.mark.virtual_time

@@ -13,8 +13,8 @@ from node.trust.checkpoints import Checkpoints
 from node.upkeep import scrubbing as upkeep_scrubbing
 from node.upkeep.scrubbing import Scrubbing
 from storage import keys
-from storage.directory import UNCHECKED
-from storage.engine import Batch
+from storage.database.directory import UNCHECKED
+from storage.database.engine import Batch
 from storage.errors import InvariantBroken
 from storage.rows import PACKED_TIME_AT, decode_block
 from tests.node.served import ServedNode

@@ -16,10 +16,10 @@ from consensus.raft.messages import InstallSnapshot
 from consensus.raft.snapshot import Snapshot, SnapshotFailed
 from consensus.replica import Replica
 from node.upkeep.snapshots import Sink, Source
-from storage import directory
+from storage.database import directory
 from storage.errors import InvariantBroken
 from storage.snapshot.outgoing import StoreSnapshots
-from storage.snapshot.received import ReceivedSnapshot
+from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.store import Store
 from tests.consensus.cluster import Cluster
 from tests.consensus.rocks import Recorder, RocksStore

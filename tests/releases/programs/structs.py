@@ -16,7 +16,7 @@ COMMANDS = fields_in({**vars(commands), "CatalogueEntry": ledger_state.Catalogue
 ROWS = fields_in(vars(rows))
 
 if __name__ == "__main__":
-    from storage.command_versions import LATEST_VERSION
-    from storage.format_upgrade import STORE_FORMAT
+    from storage.apply.machine import LATEST_VERSION
+    from storage.store import STORE_FORMAT
 
     print(json.dumps({f"protocol-{LATEST_VERSION}": COMMANDS, STORE_FORMAT.decode(): ROWS}))

@@ -15,8 +15,8 @@ from stele.format.signing import signed_by
 from stele.rules.declaration import Check, Condition, Declaration, Field, Reference
 from stele.rules.system import CONTEXTS_TABLE, COUNTERS_TABLE
 from storage import commands as c
-from storage.command_versions import least_version
 from storage.outcomes import Committed, Refused
+from storage.versions.command_versions import least_version
 from tests.releases.same_bytes.malformed import malformed_commands
 from tests.storage.apply.signing import rule, signers
 from tests.storage.apply.test_restarts import seals

@@ -12,10 +12,9 @@ from typing import Literal
 
 import msgspec
 
-from storage import directory, keys, limits
+from storage import keys, limits
 from storage.check import fsck
-from storage.engine import Engine
-from storage.store import Store
+from storage.store import Engine, Store, directory  # Every release has these names there.
 
 LIMITS = {"STATE_REDO_MAX": 400}
 """With these limits, 0.6.0 writes back some of the buckets of a small ledger between entries."""
@@ -83,8 +82,8 @@ def main(path, run):
 
 
 if __name__ == "__main__":
-    if sizes := sys.modules.get("storage.cache_sizes"):  # 0.5.0 lacks it, and evicts nothing here.
-        sizes.CacheSizes.buckets_size_bytes = 100_000
+    if sizes := getattr(sys.modules["storage.store"], "CacheSizes", None):  # 0.5.0 evicts nothing here.
+        sizes.buckets_size_bytes = 100_000
     if WRITES_BACK:
         vars(limits).update(LIMITS)
     main(Path(sys.argv[1]), msgspec.msgpack.decode(sys.stdin.buffer.read(), type=Run))

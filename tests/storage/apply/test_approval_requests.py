@@ -26,7 +26,6 @@ from storage.commands import (
     SignApproval,
     SignedOperation,
 )
-from storage.legacy import OWN_STATEMENT_VERSION, STRICT_VERSION
 from storage.limits import (
     APPROVAL_REQUESTS_PER_LEDGER_MAX,
     APPROVAL_REQUESTS_PER_PRINCIPAL_MAX,
@@ -35,6 +34,7 @@ from storage.limits import (
 )
 from storage.outcomes import LedgerChanged, Outcome, Refused
 from storage.store import Store
+from storage.versions.legacy import OWN_STATEMENT_VERSION, STRICT_VERSION
 from tests.storage.apply.signing import rule, set_rules, signers
 from tests.storage.driver import LEDGER, Driver, committed, refused
 

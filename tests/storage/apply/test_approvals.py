@@ -15,7 +15,6 @@ from stele.format.signing import sign_statement, signed_by
 from stele.format.times import format_time
 from stele.rules.erasure import DAY_US
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION, least_version
 from storage.commands import (
     ChangeApprovals,
     CorrectTime,
@@ -36,8 +35,9 @@ from storage.commands import (
     StreamPart,
 )
 from storage.journal.blocks import decode_leaf
-from storage.legacy import STRICT_VERSION
 from storage.outcomes import LedgerChanged, Outcome
+from storage.versions.command_versions import LATEST_VERSION, least_version
+from storage.versions.legacy import STRICT_VERSION
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
 from tests.storage.driver import LEDGER, Driver, committed, refused
 

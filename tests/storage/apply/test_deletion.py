@@ -11,11 +11,12 @@ from pathlib import Path
 import pytest
 
 from chaos.checkers.traces import files_with
-from storage import directory, keys, rows
+from storage import keys, rows
 from storage.check import fsck
-from storage.clearing import Pending, PendingDeletion
 from storage.commands import CreateLedger, DropLedger, Operation, SetLedger, Transact
-from storage.engine import Batch, Engine
+from storage.database import directory
+from storage.database.engine import Batch, Engine
+from storage.erasure.clearing import Pending, PendingDeletion
 from storage.errors import FilesRemain, LedgerUnknown
 from storage.snapshot.outgoing import StoreSnapshots
 from storage.store import Store

@@ -13,9 +13,9 @@ import pytest
 
 from chaos.simulation.workload import Workload
 from node.stamps import Stamps
-from storage.command_versions import least_version
 from storage.commands import Command, Load, StreamPart, Transact, encode_group
 from storage.store import Store
+from storage.versions.command_versions import least_version
 from tests.releases import ROLLING, python, tree_of
 from tests.storage.apply.test_restarts import seals
 

@@ -14,11 +14,12 @@ from chaos.checkers.traces import files_with
 from stele.format.block import parse_header
 from stele.format.erasure import parse_erasure
 from stele.rules.declaration import Declaration, Field
-from storage import directory, keys, limits, rows
+from storage import keys, limits, rows
 from storage.check import fsck
-from storage.clearing import PendingErasure
 from storage.commands import Condition, CreateProvableIndex, Erase
-from storage.engine import Batch, Engine
+from storage.database import directory
+from storage.database.engine import Batch, Engine
+from storage.erasure.clearing import PendingErasure
 from storage.errors import FilesRemain
 from storage.outcomes import Committed
 from storage.store import Store

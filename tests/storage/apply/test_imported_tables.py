@@ -20,7 +20,6 @@ from stele.verify.approvals import ApprovalHistory
 from stele.verify.shape import Leaf
 from storage import keys, limits
 from storage.approval_requests import Wanted, decode_request
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     ChangeApprovals,
     Command,
@@ -47,6 +46,7 @@ from storage.commands import (
 )
 from storage.errors import InvariantBroken
 from storage.outcomes import Committed, Refused
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.apply.signing import rule, signers
 from tests.storage.driver import forge_entry
 from tests.storage.index.replica import LEDGER, TABLE, Replica

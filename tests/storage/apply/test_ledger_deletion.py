@@ -9,8 +9,8 @@ from storage import keys, rows
 from storage.check import fsck
 from storage.commands import CorrectTime, CreateProvableIndex, RequireVersion
 from storage.errors import InvariantBroken, RulesViolated
-from storage.legacy import LAST_WRITE_VERSION
 from storage.outcomes import LedgerChanged
+from storage.versions.legacy import LAST_WRITE_VERSION
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.snapshot.test_protected import drop_ledger, erase, install, keep, leader_of
 

@@ -24,7 +24,6 @@ from stele.rules.erasure import DAY_US
 from stele.rules.table import IndexDefinition, Retention, TableEntry
 from storage import limits
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     Command,
     CorrectTime,
@@ -42,6 +41,7 @@ from storage.commands import (
 )
 from storage.errors import InvariantBroken
 from storage.outcomes import Committed, LedgerChanged, Outcome
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.test_expiry_search import Searcher
 

@@ -11,7 +11,8 @@ from stele.format import state_map
 from stele.format.block import parse_header
 from stele.format.merkle import leaf_hash
 from stele.verify.state_map import StateRow, place_of, verify_state
-from storage import directory, limits
+from storage import limits
+from storage.database import directory
 from storage.errors import InvariantBroken, NotSealed
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.near import as_json
@@ -223,7 +224,7 @@ def test_a_seal_for_a_ledger_that_was_made_anew_is_refused(driver: Driver) -> No
 
 
 def test_a_changed_bucket_stops_the_next_start(driver: Driver, tmp_path: Path) -> None:
-    from storage.engine import Batch, Engine
+    from storage.database.engine import Batch, Engine
     from storage.store import Store
 
     write(driver, "a", "b")

@@ -7,7 +7,7 @@ from stele.rules.contexts import SOURCE_POSITION, SOURCE_TABLE
 from stele.rules.erasure import DAY_US
 from stele.rules.system import CONTEXTS_TABLE
 from storage.commands import CreateSystemTable, Erase, Expiry, RequireVersion, SetRetention
-from storage.legacy import SOURCE_CONTEXT_VERSION
+from storage.versions.legacy import SOURCE_CONTEXT_VERSION
 from tests.storage.driver import LEDGER, Driver, committed
 
 

@@ -9,10 +9,10 @@ import pytest
 
 from storage import rows
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION
 from storage.commands import Load, RequireVersion, SetLedger, StreamPart, Transact
 from storage.outcomes import Committed, Missing, Refused
 from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
 

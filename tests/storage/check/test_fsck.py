@@ -14,10 +14,11 @@ import msgspec
 import pytest
 
 from stele.format.note import checkpoint_text
-from storage import directory, keys
+from storage import keys
 from storage.check import fsck, fsck_scratch, fsck_state
 from storage.commands import Condition
-from storage.engine import Batch, Engine
+from storage.database import directory
+from storage.database.engine import Batch, Engine
 from storage.errors import InvariantBroken, NotAStore, StoreInUse
 from storage.journal.checkpoints import Cosignature
 from storage.statemap.nodes import name_of

@@ -10,12 +10,12 @@ import pytest
 
 from stele.format.note import checkpoint_text
 from storage import keys, limits, rows
-from storage.cache_sizes import CacheSizes
 from storage.check import findings, fsck, fsck_records, fsck_revisions, fsck_state
 from storage.check.fsck_journal import JournalCheck
 from storage.commands import CreateLedger
-from storage.engine import Engine
-from storage.erased_counts import ErasedTally
+from storage.database.cache_sizes import CacheSizes
+from storage.database.engine import Engine
+from storage.erasure.erased_counts import ErasedTally
 from storage.ledger_state import LedgerState
 from tests.storage.check.test_fsck import rows_of, store_row
 from tests.storage.driver import LEDGER, committed

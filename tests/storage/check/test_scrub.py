@@ -7,7 +7,7 @@ import pytest
 from stele.format.tiles import TILE_WIDTH
 from storage import keys
 from storage.check.scrub import check_block, check_checkpoint
-from storage.engine import Batch
+from storage.database.engine import Batch
 from storage.errors import InvariantBroken
 from storage.store import Store
 from tests.storage.driver import LEDGER, Driver

@@ -18,12 +18,12 @@ from storage.check.findings import FsckReport, no_progress
 from storage.check.fsck_indexes import check_indexes
 from storage.check.scrub_adopted import AdoptedTree, TreeProgress
 from storage.check.scrub_trees import check_tree_row_at
-from storage.command_versions import LATEST_VERSION
 from storage.commands import BuildIndex, CreateProvableIndex, Erase, Import, RequireVersion, Seal
 from storage.errors import InvariantBroken
 from storage.index.provable import HEAD, NODES, STAGED, StoredTree
-from storage.snapshot.received_indexes import check_index_roots
+from storage.snapshot.received.indexes import check_index_roots
 from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.index.replica import TABLE, Replica
 from tests.storage.snapshot import refused_for

@@ -3,7 +3,7 @@
 import random
 
 from storage import limits
-from storage.cache_sizes import CacheSizes
+from storage.database.cache_sizes import CacheSizes
 from storage.index.node_cache import NodeCache
 from tests.storage.index.replica import Replica
 from tests.storage.index.test_provable import Books

@@ -14,7 +14,6 @@ from stele.format.merkle import leaf_hash
 from stele.rules.declaration import Field
 from stele.rules.index_layout import key_of
 from storage import keys, limits, rows
-from storage.cache_sizes import CacheSizes
 from storage.check.findings import FsckReport, no_progress
 from storage.check.fsck_trees import check_trees
 from storage.commands import (
@@ -28,6 +27,7 @@ from storage.commands import (
     Seal,
     SetRetention,
 )
+from storage.database.cache_sizes import CacheSizes
 from storage.index.sealed import sealed_index
 from storage.ledger_state import stored_block
 from storage.outcomes import Committed, Refused

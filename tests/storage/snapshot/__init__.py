@@ -4,10 +4,11 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from storage import directory, keys
+from storage import keys
 from storage.check.findings import no_progress
+from storage.database import directory
 from storage.errors import RulesViolated
-from storage.snapshot.received import ReceivedSnapshot
+from storage.snapshot.received.receiver import ReceivedSnapshot
 
 
 def install_in_place(sender_dir, store, progress=no_progress):

@@ -20,7 +20,6 @@ from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply import catalogue, transact
 from storage.apply.transition import Transition
-from storage.cache_sizes import CacheSizes
 from storage.check import fsck
 from storage.commands import (
     BuildIndex,
@@ -36,11 +35,12 @@ from storage.commands import (
     SetRetention,
     UndropTable,
 )
+from storage.database.cache_sizes import CacheSizes
 from storage.errors import InvariantBroken, RulesViolated
 from storage.index.definition import Progress, encode_progress
 from storage.ledger_state import LedgerState, TableState
-from storage.legacy import STRICT_VERSION
 from storage.store import Store
+from storage.versions.legacy import STRICT_VERSION
 from tests.storage.apply.signing import signed_operation, write
 from tests.storage.driver import LEDGER, Driver, committed, forge_entry
 from tests.storage.index.replica import LEDGER as IMPORTED

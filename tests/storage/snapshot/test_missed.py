@@ -10,12 +10,15 @@ import pytest
 from stele.rules.declaration import Declaration, Field
 from storage import keys, limits, rows
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION
 from storage.commands import BuildIndex, Erase, Import, RequireVersion, StreamPart, UndropTable
-from storage.engine import Engine
+from storage.database.engine import Engine
 from storage.index.provable import HEAD, NODES, STAGED, Head
-from storage.snapshot import received_blocks, received_indexes, received_progress, received_rows
+from storage.snapshot.received import blocks as received_blocks
+from storage.snapshot.received import indexes as received_indexes
+from storage.snapshot.received import progress as received_progress
+from storage.snapshot.received import rows as received_rows
 from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.check.test_trees import FIELDS, post, posting, prefix_of, provable
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed

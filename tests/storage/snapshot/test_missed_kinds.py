@@ -7,7 +7,7 @@ import pytest
 from stele.rules.declaration import Declaration, Field
 from storage import keys, limits
 from storage.check.findings import no_progress
-from storage.snapshot.received_blocks import MissedBlocks
+from storage.snapshot.received.blocks import MissedBlocks
 from tests.storage.check.test_trees import FIELDS, post
 from tests.storage.counted import CountedReads
 from tests.storage.driver import committed

@@ -18,7 +18,6 @@ from stele.format.signing import sign_statement
 from stele.rules.erasure import DAY_US
 from storage import keys, rows
 from storage.check import fsck
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     ChangeApprovals,
     CloseTime,
@@ -45,9 +44,10 @@ from storage.commands import (
 )
 from storage.errors import InvariantBroken
 from storage.journal.checkpoints import Contradiction, Cosignature
-from storage.legacy import STRICT_VERSION
 from storage.outcomes import Committed, LedgerChanged
 from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
+from storage.versions.legacy import STRICT_VERSION
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
 from tests.storage.driver import LEDGER, Driver, committed, forge_entry, refused
 from tests.storage.index.replica import LEDGER as IMPORTED

@@ -22,7 +22,6 @@ from stele.format.signed_write import (
 from stele.format.signing import sign_statement
 from stele.rules.erasure import DAY_US
 from storage.approval_requests import nonce_prefix
-from storage.command_versions import LATEST_VERSION
 from storage.commands import (
     ChangeApprovals,
     Command,
@@ -37,7 +36,8 @@ from storage.commands import (
 )
 from storage.errors import RulesViolated
 from storage.ledger_state import LedgerState
-from storage.legacy import MARKED_REQUEST_VERSION, legacy_at
+from storage.versions.command_versions import LATEST_VERSION
+from storage.versions.legacy import MARKED_REQUEST_VERSION, legacy_at
 from tests.storage.apply.signing import rule, set_rules
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.snapshot import refused_for

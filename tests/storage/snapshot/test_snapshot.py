@@ -16,9 +16,10 @@ import msgspec
 import pytest
 
 from stele.format.note import checkpoint_text
-from storage import directory, keys, limits
+from storage import keys, limits
 from storage.check import fsck
-from storage.engine import RaftRows
+from storage.database import directory
+from storage.database.engine import RaftRows
 from storage.errors import (
     DiskSpaceShort,
     FormatUnknown,
@@ -30,7 +31,7 @@ from storage.errors import (
 from storage.journal.checkpoints import Cosignature
 from storage.snapshot import sequence
 from storage.snapshot.outgoing import SnapshotCancelled, StoreSnapshot, StoreSnapshots
-from storage.snapshot.received import ReceivedSnapshot
+from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.snapshot.sequence import FileTable
 from storage.statemap.tree import StateTree
 from storage.store import Store
@@ -338,7 +339,7 @@ def test_a_directory_of_an_earlier_version_is_not_taken_for_an_empty_one(tmp_pat
 DYING = """
 import os, signal, sys, threading
 from pathlib import Path
-from storage.snapshot.received import ReceivedSnapshot
+from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.store import Store
 
 def step(name):

@@ -7,7 +7,7 @@ import pytest
 from storage import keys
 from storage.apply import seal as sealing
 from storage.check import fsck
-from storage.disk import Disk
+from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.statemap.tree import StateTree
 from storage.store import Store

@@ -11,11 +11,12 @@ import pytest
 
 from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES, key_hash, state_root, unpack_rows
 from stele.verify.state_map import StateRow, verify_state
-from storage import directory, keys
+from storage import keys
 from storage.apply import seal as sealing
 from storage.check import fsck, fsck_state
-from storage.disk import Disk
-from storage.engine import Engine
+from storage.database import directory
+from storage.database.disk import Disk
+from storage.database.engine import Engine
 from storage.errors import InvariantBroken
 from storage.statemap.nodes import BUCKET, GROUP_AT, GROUP_SIZE_BYTES, HEADS, PAGE_SIZE_BYTES, name_of
 from storage.statemap.tree import level_of

@@ -12,7 +12,7 @@ from stele.format.state_map import state_root
 from stele.verify.state_map import StateReplay
 from storage import limits
 from storage.apply import seal as sealing
-from storage.cache_sizes import CacheSizes
+from storage.database.cache_sizes import CacheSizes
 from tests.storage.near import ID, LEDGER, Replica, commands_of, near
 
 _writes = st.builds(

@@ -11,9 +11,9 @@ import pytest
 from chaos.checkers.traces import files_with
 from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES
 from storage import keys, limits
-from storage.cache_sizes import CacheSizes
 from storage.check import fsck
 from storage.commands import CreateLedger, CreateTable, DropLedger, SetLedger
+from storage.database.cache_sizes import CacheSizes
 from storage.errors import StorageFailed
 from storage.statemap.nodes import BUCKET, INNER
 from storage.store import Store

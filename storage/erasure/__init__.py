@@ -1,0 +1,1 @@
+"""Erasure, expiry and retention: what must stay, and how contents leave the files."""

@@ -1,0 +1,1 @@
+"""Receives and checks the snapshot of another node; start at `receiver.py`."""

@@ -1,0 +1,1 @@
+"""Earlier store formats and protocol versions, and the conversions between formats."""
