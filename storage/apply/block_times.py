@@ -5,7 +5,7 @@ from __future__ import annotations
 from stele.format.time_correction import correction_information_bytes
 from stele.format.times import format_time
 from storage import limits
-from storage.apply.transact import append_record
+from storage.apply.appending import append_record
 from storage.apply.transition import Transition
 from storage.commands import CloseTime, CorrectTime
 from storage.ledger_state import LedgerState

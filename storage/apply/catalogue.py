@@ -24,11 +24,11 @@ from stele.rules.references import new_targets
 from stele.rules.system import check_not_reserved, is_counters_name
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from storage import limits
+from storage.apply.appending import append_block
 from storage.apply.erasure import find_table
 from storage.apply.index_building import build, give_up, redeclare
 from storage.apply.index_roots import BY_CLUSTER, derived_id
 from storage.apply.signature_checks import changed_rules, misnamed, rules_replaced
-from storage.apply.transact import append_block
 from storage.apply.transition import Transition
 from storage.capacity import hold_refusal, table_refusal
 from storage.commands import (

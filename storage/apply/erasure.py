@@ -13,12 +13,13 @@ from stele.format.erasure import CONTEXT_REASON, Erasure, erasure_information_by
 from stele.format.names import match_table_id, table_name, table_number
 from stele.rules.system import CONTEXTS_TABLE
 from storage import keys, limits, rows
+from storage.apply.appending import append_record
 from storage.apply.contexts import Row, ended_contexts
 from storage.apply.index_erasing import erase_from_indexes
 from storage.apply.request_expiry import key_forgotten
 from storage.apply.retention_checks import contents_kept
 from storage.apply.signature_checks import erasure_refusal
-from storage.apply.transact import append_record, key_reused
+from storage.apply.transact import key_reused
 from storage.apply.transition import Transition
 from storage.commands import Erase
 from storage.errors import InvariantBroken

@@ -21,6 +21,7 @@ from stele.rules.changes import is_former
 from stele.rules.errors import RuleBroken, Waiver
 from stele.rules.table import TableEntry
 from storage import keys, limits, rows
+from storage.apply.appending import extend_journal, write_revisions
 from storage.apply.block_times import keep_longer
 from storage.apply.declaration_checks import has_key
 from storage.apply.erasure import chosen_revisions, erase_rows, find_table, named_revisions
@@ -43,7 +44,6 @@ from storage.apply.revision_checks import (
 )
 from storage.apply.seal import update_map
 from storage.apply.signature_checks import erasure_refusal
-from storage.apply.transact import extend_journal, write_revisions
 from storage.apply.transition import Transition
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision, Operation
 from storage.errors import InvariantBroken

@@ -9,8 +9,8 @@ from hashlib import sha256
 
 from stele.rules.provable import root_key
 from storage import rows
+from storage.apply.appending import append_block
 from storage.apply.newest_revisions import newest_revision
-from storage.apply.transact import append_block
 from storage.apply.transition import Transition
 from storage.commands import Operation
 from storage.ledger_state import LedgerState, TableState

@@ -11,6 +11,7 @@ import msgspec
 from stele.format.block import genesis_header_bytes, information_bytes, parse_header
 from stele.rules.erasure import Protection
 from storage import keys, limits, rows
+from storage.apply.appending import extend_journal
 from storage.apply.approval_requests import (
     ApprovalCommand,
     change_request,
@@ -35,7 +36,7 @@ from storage.apply.retention_checks import (
 )
 from storage.apply.seal import forget_unsealed, seal, seal_due, work_ahead
 from storage.apply.streams import load_lines
-from storage.apply.transact import extend_journal, refusal, transact
+from storage.apply.transact import refusal, transact
 from storage.apply.transition import Dispute, Transition
 from storage.apply.undated import UndatedEntry
 from storage.apply.well_formed import malformed

@@ -11,8 +11,8 @@ import hashlib
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from storage import limits
+from storage.apply.appending import write_block
 from storage.apply.declaration_checks import violations
-from storage.apply.transact import write_block
 from storage.apply.transition import Transition
 from storage.commands import Replay, ReplayedTransaction
 from storage.ledger_state import LedgerState

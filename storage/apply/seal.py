@@ -9,8 +9,8 @@ from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.merkle import leaf_hash
 from stele.format.state_map import key_hash_prefix
 from storage import keys, limits, rows
+from storage.apply.appending import extend_journal
 from storage.apply.index_roots import BY_CLUSTER, derived_id, write_roots
-from storage.apply.transact import extend_journal
 from storage.apply.transition import Dispute, Transition
 from storage.commands import Seal
 from storage.database.disk import Disk

@@ -13,8 +13,9 @@ from itertools import chain, islice, takewhile
 
 from stele.format.erasure import Erasure, version_ranges
 from storage import keys, rows
+from storage.apply.appending import append_block
 from storage.apply.erasure import commit_erasure, find_table
-from storage.apply.transact import append_block, missing_documents
+from storage.apply.transact import missing_documents
 from storage.apply.transition import Transition
 from storage.apply.well_formed import malformed
 from storage.commands import Command, Condition, Erase, Operation, Transact

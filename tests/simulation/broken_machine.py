@@ -11,7 +11,7 @@ from consensus.raft.core import RaftCore
 from stele.format.block import information_bytes
 from stele.format.hold import Hold
 from stele.rules.table import TableEntry
-from storage.apply import approval_requests, signature_checks, transact
+from storage.apply import appending, approval_requests, signature_checks
 from storage.apply.machine import LedgerMachine
 from storage.apply.transition import Transition
 from storage.database.disk import Batch, Disk
@@ -34,7 +34,7 @@ def skipped_entry(patch: pytest.MonkeyPatch) -> None:
 def nondeterminism(patch: pytest.MonkeyPatch) -> None:
     count = itertools.count()
     patch.setattr(
-        transact, "information_bytes", lambda by, *more: information_bytes(f"{by}{next(count)}", *more)
+        appending, "information_bytes", lambda by, *more: information_bytes(f"{by}{next(count)}", *more)
     )
 
 

@@ -18,7 +18,7 @@ from stele.format.note import checkpoint_text
 from stele.rules.erasure import DAY_US
 from stele.rules.table import TableEntry
 from storage import keys, limits, rows
-from storage.apply import catalogue, transact
+from storage.apply import appending, catalogue
 from storage.apply.transition import Transition
 from storage.check import fsck
 from storage.commands import (
@@ -409,12 +409,12 @@ def test_a_first_block_creates_no_table(tmp_path: Path, monkeypatch: pytest.Monk
     ) -> None:
         entry = Operation("put", "$tables", "aux", b'{"indexes":[],"name":"aux","state":"active"}', bytes(32))
         tx = bytes.fromhex(parse_header(header).tx)
-        _, (leaf,), (root,) = transact.write_revisions(state, transition, tx, at, 0, [entry], ())
+        _, (leaf,), (root,) = appending.write_revisions(state, transition, tx, at, 0, [entry], ())
         header = header.replace(b'"revision_count":0', b'"revision_count":1')
         header = header.replace(EMPTY_ROOT.hex().encode(), root.hex().encode())
         # A row has the commitment in binary, and the rest of the leaf.
         block = rows.StoredBlock(header, block.information, bytes.fromhex(leaf[15:79].decode()), (leaf[79:],))
-        transact.extend_journal(state, transition, header, block, at)
+        appending.extend_journal(state, transition, header, block, at)
 
     monkeypatch.setattr("storage.apply.machine.extend_journal", extend)
     leader.create()
