@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable
 from typing import Any, Literal
 
@@ -11,14 +10,12 @@ from msgspec import UNSET, UnsetType
 
 from node.query.codec import CodecName
 from node.query.reading import Page, Wanted
+from stele.common.child_process import with_size
 from stele.query.plan.observed import Observed
 from stele.query.plan.past import Past
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.schema import SchemaChange, Table
 from stele.wire.postgres import DEFAULT_ZONE, dialect_members
-
-HEAD = struct.Struct(">Q")
-"""The header of each message: its size."""
 
 
 class Postgres(msgspec.Struct, frozen=True):
@@ -199,5 +196,4 @@ decode_answer: Callable[[bytes], FromProcess] = msgspec.msgpack.Decoder(FromProc
 
 
 def framed(message: msgspec.Struct) -> bytes:
-    text = encode(message)
-    return HEAD.pack(len(text)) + text
+    return with_size(encode(message))

@@ -37,8 +37,9 @@ from node.query.execution import (
     schemas_of,
     sources_of,
 )
-from node.query.messages import HEAD, Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
+from node.query.messages import Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
 from node.query.reading import Page, Wanted
+from stele.common.child_process import receive
 from stele.common.system import limit_memory
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past
@@ -64,10 +65,7 @@ _decode_request = msgspec.msgpack.Decoder(StatementRequest | Given).decode
 
 def _read(source: BinaryIO) -> Any:
     """Read a message. Raises EOFError when the pipe is closed."""
-    head = source.read(HEAD.size)
-    if len(head) < HEAD.size:
-        raise EOFError
-    return _decode_request(source.read(HEAD.unpack(head)[0]))
+    return _decode_request(receive(source))
 
 
 class _Node:

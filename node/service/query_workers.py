@@ -15,9 +15,7 @@ from node import limits
 from node.problems import Problem
 from node.query.in_node import InNode
 from node.query.messages import (
-    HEAD,
     Answer,
-    FromProcess,
     Given,
     Lacks,
     Read,
@@ -31,7 +29,7 @@ from node.query.messages import (
 from node.query.reading import Page, Wanted
 from node.query.statistics import QueryStatistics
 from node.service.query_limits import QueryLimits
-from stele.common.child_process import module_command, module_environment
+from stele.common.child_process import end_async, receive_async, start_async
 from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
 QUERIES_LONG_MAX = 2
@@ -240,8 +238,8 @@ class QueryWorkers:
             process = self._idle.pop()
             if process.returncode is None:
                 return process
-            await _end(process)
-        return await _start()
+            await end_async(process)
+        return await start_async("node.query.worker", str(limits.QUERY_MEMORY_SIZE_BYTES_MAX))
 
     async def _answer(
         self, running: _Running, ask: StatementRequest, read_page: ReadPage, take: TakeRows
@@ -288,7 +286,7 @@ class QueryWorkers:
             if is_idle and not running.is_long:
                 self._idle.append(process)
             else:
-                await _end(process)
+                await end_async(process)
         return found
 
     async def _exchange_messages(
@@ -306,7 +304,7 @@ class QueryWorkers:
         while True:
             # No drain: a worker that reads ahead sends rows before it takes the pages, and would block.
             requests.write(framed(message))
-            while isinstance(found := await _received(answers), (Lacks, Rows, Read)):
+            while isinstance(found := decode_answer(await receive_async(answers)), (Lacks, Rows, Read)):
                 if isinstance(found, Lacks):
                     running.missing_indexes = found.indexes
                 await self._note(found, ask, take)
@@ -316,7 +314,7 @@ class QueryWorkers:
 
     async def close(self) -> None:
         while self._idle:
-            await _end(self._idle.pop())
+            await end_async(self._idle.pop())
 
 
 async def _given(wants: Wants, read_page: ReadPage) -> Given:
@@ -329,29 +327,3 @@ async def _given(wants: Wants, read_page: ReadPage) -> Given:
         if size_bytes > limits.QUERY_PAGE_SIZE_BYTES:
             break
     return Given(pages)
-
-
-async def _received(answers: asyncio.StreamReader) -> FromProcess:
-    (size_bytes,) = HEAD.unpack(await answers.readexactly(HEAD.size))
-    return decode_answer(await answers.readexactly(size_bytes))
-
-
-async def _start() -> asyncio.subprocess.Process:
-    return await asyncio.create_subprocess_exec(
-        *module_command("node.query.worker", str(limits.QUERY_MEMORY_SIZE_BYTES_MAX)),
-        stdin=asyncio.subprocess.PIPE,
-        stdout=asyncio.subprocess.PIPE,
-        env=module_environment(),
-    )
-
-
-async def _end(process: asyncio.subprocess.Process) -> None:
-    with suppress(ProcessLookupError):
-        process.kill()
-    if process.stdin is not None:
-        process.stdin.close()
-    # Read the remaining output, or the pipe would stay open.
-    await process.communicate()
-    if process.stdin is not None:
-        with suppress(ConnectionError):  # Pages were still on their way. Unless awaited, asyncio logs that.
-            await process.stdin.wait_closed()

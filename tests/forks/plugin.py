@@ -3,12 +3,14 @@
 import pytest
 
 import pytest_stele
-from node.api.edge import canonicalizer
-from node.service import query_workers
+from stele.common import child_process
+from stele.common.child_process import module_command
 from tests.forks import STELED, template_of
 
 
 def _worker_command(module, *arguments):
+    if not module.startswith("node."):
+        return module_command(module, *arguments)
     return [*template_of(STELED, None).command(module), *arguments]
 
 
@@ -28,6 +30,5 @@ def pytest_runtest_protocol(item):
     with pytest.MonkeyPatch.context() as patches:
         if item.get_closest_marker("real_starts") is None:
             patches.setattr(pytest_stele, "_start_node", _start_node)
-            patches.setattr(query_workers, "module_command", _worker_command)
-            patches.setattr(canonicalizer, "module_command", _worker_command)
+            patches.setattr(child_process, "module_command", _worker_command)
         return (yield)

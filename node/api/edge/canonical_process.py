@@ -15,6 +15,7 @@ import msgspec
 
 from node import limits
 from node.api.edge.long_numbers import Declared, converted_body, operations_in
+from stele.common.child_process import read_exactly
 from stele.format.canonical import encode_parsed, parse_object
 from stele.format.errors import CanonicalError
 
@@ -100,8 +101,8 @@ def ask(
     requests.write(body)
     requests.write(declarations)
     requests.flush()
-    is_refused, size_bytes = _ANSWER_HEAD.unpack(_read(answers, _ANSWER_HEAD.size))
-    answer = _read(answers, size_bytes)
+    is_refused, size_bytes = _ANSWER_HEAD.unpack(read_exactly(answers, _ANSWER_HEAD.size))
+    answer = read_exactly(answers, size_bytes)
     if is_refused:
         raise CanonicalError(*_decode_refusal(answer))
     return _decode_parts(answer)
@@ -112,10 +113,10 @@ def serve(requests: BinaryIO, answers: BinaryIO) -> None:
     while True:
         try:
             is_transaction, size_bytes_max, size_bytes, declared_size_bytes = _REQUEST_HEAD.unpack(
-                _read(requests, _REQUEST_HEAD.size)
+                read_exactly(requests, _REQUEST_HEAD.size)
             )
-            body = _read(requests, size_bytes)
-            declared = _decode_declared(_read(requests, declared_size_bytes))
+            body = read_exactly(requests, size_bytes)
+            declared = _decode_declared(read_exactly(requests, declared_size_bytes))
         except EOFError:
             return
         try:
@@ -133,13 +134,6 @@ def serve(requests: BinaryIO, answers: BinaryIO) -> None:
             return
         if is_refused:
             gc.collect()  # The traceback references the body in a cycle.
-
-
-def _read(source: BinaryIO, size_bytes: int) -> bytes:
-    found = source.read(size_bytes)
-    if len(found) < size_bytes:
-        raise EOFError("the other end is closed")
-    return found
 
 
 if __name__ == "__main__":

@@ -19,13 +19,15 @@ from node.api.edge.long_numbers import Declared
 from node.api.edge.route import Call
 from node.background import on_thread
 from node.problems import Problem
-from stele.common.child_process import module_command, module_environment
+from stele.common import child_process
 
 CANONICAL_MEDIUM_SIZE_BYTES_MAX = 256 << 10
 """Larger JSON is canonicalized by a separate process, so that smaller bodies do not wait for it."""
 
 CANONICAL_TURN_TIMEOUT_S = 10.0
 """How long a large request body may wait in the queue to be canonicalized."""
+
+_MODULE = "node.api.edge.canonical_process"
 
 
 class Canonicalizer:
@@ -98,7 +100,7 @@ class _Process:
     ) -> list[bytes]:
         for _ in range(2):  # Replace a process that has ended since the last request.
             try:
-                process = self._process = self._process or _start()
+                process = self._process = self._process or child_process.start(_MODULE)
                 requests, answers = cast(BinaryIO, process.stdin), cast(BinaryIO, process.stdout)
                 return ask(
                     requests, answers, text, size_bytes_max, is_transaction=is_transaction, declared=declared
@@ -110,14 +112,4 @@ class _Process:
     def _end(self) -> None:
         process, self._process = self._process, None
         if process is not None:
-            process.kill()
-            process.communicate()
-
-
-def _start() -> subprocess.Popen[bytes]:
-    return subprocess.Popen(  # noqa: S603
-        module_command("node.api.edge.canonical_process"),
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env=module_environment(),
-    )
+            child_process.end(process)

@@ -15,7 +15,8 @@ from types import TracebackType
 
 import msgspec
 
-from stele.common.child_process import find_interpreter, module_command, module_environment
+from stele.common import child_process
+from stele.common.child_process import find_interpreter
 from stele.common.temporary_database import TemporaryFileFailed
 from stele.journal.spilled_rows import SpilledRows
 from stele.verify.errors import Mismatch
@@ -29,7 +30,6 @@ BACKLOG_ENTRIES_MAX = 20_000
 _PIPE_SIZE_BYTES = 1 << 20
 """The buffer size of a worker's pipe, if the OS allows setting it. It bounds the queued tasks."""
 
-_HEAD_SIZE_BYTES = 8
 _READY = b"ready\n"
 
 
@@ -165,23 +165,15 @@ class _Worker:
     def close(self) -> None:
         if (process := self._process) is not None:
             self._process = None
-            process.kill()
-            with suppress(BrokenPipeError), process:  # It closes the pipes, and waits.
-                pass
+            child_process.end(process)
 
     def _start(self) -> None:
         """Start the worker process. If that fails, its tasks run in the calling process."""
         self._is_started = True
         with suppress(OSError):
             # In its own session it gets no Ctrl-C. It ends with its input, even if this process is killed.
-            self._process = subprocess.Popen(  # noqa: S603
-                module_command(__name__),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.PIPE,
-                env=module_environment(),
-                start_new_session=True,
-                pipesize=_PIPE_SIZE_BYTES,
+            self._process = child_process.start(
+                __name__, stderr=subprocess.PIPE, start_new_session=True, pipesize=_PIPE_SIZE_BYTES
             )
         if self._process and self._process.stdout and self._process.stdout.read(len(_READY)) != _READY:
             self.close()
@@ -195,7 +187,7 @@ class _Worker:
             return self._failure is None
         try:
             for text in map(msgspec.msgpack.encode, tasks):
-                self._process.stdin.write(len(text).to_bytes(_HEAD_SIZE_BYTES) + text)
+                self._process.stdin.write(child_process.with_size(text))
             self._process.stdin.flush()
         except OSError:  # The process has ended, and `finish` finds out why.
             return False
@@ -222,8 +214,9 @@ def _main() -> None:
     answers.flush()
     trees: dict[int, ReplayedTree] = {}
     failure = None
-    while failure is None and (head := source.read(_HEAD_SIZE_BYTES)):
-        failure = _run(_decode_task(source.read(int.from_bytes(head))), trees)
+    with suppress(EOFError):
+        while failure is None:
+            failure = _run(_decode_task(child_process.receive(source)), trees)
     answers.write(msgspec.msgpack.encode(failure))
 
 

@@ -239,14 +239,14 @@ def test_slow_readers_make_way_for_others(node: ServedNode, monkeypatch: pytest.
         monkeypatch.setattr(limits, name, 300.0)
     monkeypatch.setattr(query_workers, "QUERY_LONG_S", 300.0)
     monkeypatch.setattr(query_workers, "QUERY_READER_WAIT_S", 0.3)
-    end = query_workers._end
+    end = query_workers.end_async
 
     async def end_slowly(process: asyncio.subprocess.Process) -> None:
         """So that there is time to end another query for the same turn."""
         await asyncio.sleep(3 * query_workers.QUERY_READER_WAIT_S)
         await end(process)
 
-    monkeypatch.setattr(query_workers, "_end", end_slowly)
+    monkeypatch.setattr(query_workers, "end_async", end_slowly)
     # More than the buffers on the way hold.
     large = "SELECT n, '…' AS text FROM cars".replace("…", "x" * 10_000)
     refusals, complete = [], 0

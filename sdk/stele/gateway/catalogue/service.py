@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, cast
 
@@ -13,7 +12,7 @@ from msgspec.structs import replace
 
 from stele.client.errors import Forbidden
 from stele.client.journal.blocks import has_role
-from stele.common.child_process import module_command, module_environment
+from stele.common.child_process import end_async, receive_async, start_async
 from stele.gateway.catalogue.messages import Answer, CatalogueError, Contents, Reply, Request
 from stele.wire.ledgers import TableInfo
 
@@ -91,20 +90,12 @@ class Catalogue:
         """End the worker. A later query starts another."""
         worker, self._worker = self._worker, None
         if worker is not None:
-            with suppress(ProcessLookupError):
-                worker.kill()
-            await worker.communicate()
+            await end_async(worker)
 
     async def _exchange(self, request: bytes) -> bytes:
         try:
             if self._worker is None or self._worker.returncode is not None:
-                self._worker = await asyncio.create_subprocess_exec(
-                    *module_command("stele.gateway.catalogue.worker"),
-                    env=module_environment(),
-                    stdin=asyncio.subprocess.PIPE,
-                    stdout=asyncio.subprocess.PIPE,
-                    start_new_session=True,
-                )
+                self._worker = await start_async("stele.gateway.catalogue.worker", start_new_session=True)
                 await asyncio.wait_for(_received(self._worker), START_TIMEOUT_S)
             cast("asyncio.StreamWriter", self._worker.stdin).write(request + b"\n")
             return await asyncio.wait_for(_received(self._worker), self._timeout_s)
@@ -118,8 +109,7 @@ class Catalogue:
 
 
 async def _received(worker: asyncio.subprocess.Process) -> bytes:
-    output = cast("asyncio.StreamReader", worker.stdout)
-    return await output.readexactly(int.from_bytes(await output.readexactly(4)))
+    return await receive_async(cast("asyncio.StreamReader", worker.stdout))
 
 
 async def _contents(scope: Scope) -> Contents:

@@ -14,6 +14,7 @@ from typing import Any
 import duckdb
 import msgspec
 
+from stele.common.child_process import send
 from stele.common.system import limit_memory
 from stele.gateway.catalogue.derived import add_derived
 from stele.gateway.catalogue.expressions import Names, Query
@@ -138,18 +139,13 @@ class Worker:
             return Reply(None, NOT_SUPPORTED, message, isinstance(error, duckdb.ParserException))
 
 
-def _send(reply: bytes) -> None:
-    sys.stdout.buffer.write(len(reply).to_bytes(4) + reply)
-    sys.stdout.buffer.flush()
-
-
 def main() -> None:
     limit_memory(MEMORY_BYTES, data_only=True)
     worker = Worker()
-    _send(b"")
+    send(sys.stdout.buffer, b"")
     for line in sys.stdin.buffer:
         signal.alarm(_ORPHAN_TIMEOUT_S)
-        _send(msgspec.json.encode(worker.reply(msgspec.json.decode(line, type=Request))))
+        send(sys.stdout.buffer, msgspec.json.encode(worker.reply(msgspec.json.decode(line, type=Request))))
         signal.alarm(0)
 
 

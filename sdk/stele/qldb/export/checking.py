@@ -5,7 +5,6 @@ from __future__ import annotations
 import gc
 import os
 import signal
-import struct
 import subprocess
 import sys
 from collections import deque
@@ -17,7 +16,7 @@ from typing import BinaryIO, NamedTuple, cast
 
 import msgspec
 
-from stele.common.child_process import find_interpreter, module_command, module_environment
+from stele.common.child_process import end, find_interpreter, receive, send, start
 from stele.qldb.export.block import Block
 from stele.qldb.export.errors import ExportUnreadable
 from stele.qldb.export.listing import DataFile
@@ -26,7 +25,6 @@ from stele.qldb.export.splitting import Piece
 from stele.verify import errors
 from stele.verify.errors import VerificationError
 
-_SIZE = struct.Struct(">Q")
 _ALONE_SIZE_BYTES = 256 << 10
 """This much input is checked in this process, because starting workers would take longer."""
 
@@ -87,11 +85,10 @@ def checked(pieces: Iterable[FilePiece], wanted: Wanted) -> Iterator[tuple[DataF
 
     with ExitStack() as stack:
         for _ in range(count):
-            process = _start()
-            stack.callback(process.communicate)
-            stack.callback(process.kill)
+            process = start(__name__)
+            stack.callback(end, process)
             with _deaths():
-                _write(cast(BinaryIO, process.stdin), _encode(wanted))
+                send(cast(BinaryIO, process.stdin), _encode(wanted))
             idle.put(process)
         threads = ThreadPoolExecutor(count)
         stack.callback(threads.shutdown, cancel_futures=True)
@@ -104,19 +101,10 @@ def checked(pieces: Iterable[FilePiece], wanted: Wanted) -> Iterator[tuple[DataF
             yield file, found.result()
 
 
-def _start() -> subprocess.Popen[bytes]:
-    return subprocess.Popen(  # noqa: S603
-        module_command(__name__),
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env=module_environment(),
-    )
-
-
 def _ask(process: subprocess.Popen[bytes], piece: Piece) -> Checked:
     with _deaths():
-        _write(cast(BinaryIO, process.stdin), _encode(piece))
-        answer = _decode_answer(_read(cast(BinaryIO, process.stdout)))
+        send(cast(BinaryIO, process.stdin), _encode(piece))
+        answer = _decode_answer(receive(cast(BinaryIO, process.stdout)))
     if answer.failure is None:
         return Checked(answer.blocks, answer.lines)
     kind, what = answer.failure
@@ -131,30 +119,17 @@ def _deaths() -> Iterator[None]:
         raise ExportUnreadable("a process that checks blocks has died: is there enough memory?") from error
 
 
-def _write(target: BinaryIO, message: bytes) -> None:
-    target.write(_SIZE.pack(len(message)))
-    target.write(message)
-    target.flush()
-
-
-def _read(source: BinaryIO) -> bytes:
-    head = source.read(_SIZE.size)
-    if len(head) < _SIZE.size:
-        raise EOFError
-    return source.read(_SIZE.unpack(head)[0])
-
-
 def _serve(requests: BinaryIO, answers: BinaryIO) -> None:
     """Answer requests until the pipe is closed. The first message has the options."""
-    wanted = msgspec.msgpack.decode(_read(requests), type=Wanted)
+    wanted = msgspec.msgpack.decode(receive(requests), type=Wanted)
     while True:
         try:
-            piece = _decode_piece(_read(requests))
+            piece = _decode_piece(receive(requests))
         except EOFError:
             return
         blocks, lines, error = check_piece(piece, wanted)
         failure = None if error is None else (type(error).__name__, str(error))
-        _write(answers, _encode(_Answer(blocks, lines, failure)))
+        send(answers, _encode(_Answer(blocks, lines, failure)))
 
 
 if __name__ == "__main__":
