@@ -163,7 +163,7 @@ class Replica:
         self._cluster_id = self._cluster_id_of(core.state)
         addresses = self._config.addresses(*self._memberships)
         await self._transport.start(
-            core.state.incarnation, addresses, self._known(core.state), _given_up(core.state)
+            core.state.incarnation, addresses, self._known_membership(core.state), _given_up(core.state)
         )
         self._driver.schedule()
 
@@ -549,7 +549,7 @@ class Replica:
             return
         self._cluster_id = cluster_id
         addresses = self._config.addresses(*known) if known else {}
-        self._transport.reach(addresses, self._known(state), _given_up(state))
+        self._transport.reach(addresses, self._known_membership(state), _given_up(state))
         if known != self._memberships:
             self._memberships = known
             core.membership_changed()
@@ -561,7 +561,7 @@ class Replica:
     def _cluster_id_of(self, state: State) -> str:
         return self._cluster_id_of_data() if state.has_joined else ""
 
-    def _known(self, state: State) -> KnownMembership:
+    def _known_membership(self, state: State) -> KnownMembership:
         contacts = state.contacts
         return KnownMembership(contacts.index, contacts.membership.recovered_at, self._cluster_id)
 

@@ -184,7 +184,7 @@ CHECKPOINTS_LIMIT_MAX = 200
 QUERIES_MAX = 2
 """The number of queries that run at the same time, each in its own process."""
 
-QUERY_TURN_TIMEOUT_S = 5.0
+QUERY_SLOT_TIMEOUT_S = 5.0
 """How long a query waits to start while QUERIES_MAX other queries run."""
 
 QUERY_TIMEOUT_S = 30.0

@@ -1,7 +1,7 @@
 """Messages between nodes besides Raft: tagged MessagePack arrays.
 
 They are decoded strictly. Most are questions or carry their own signature, so the sender does not matter.
-Only TimeTold, KeysHeld, DiskLow, AccessRequired, VersionKnown, StandbyBehind and TurnAnswered are believed
+Only TimeTold, KeysHeld, DiskLow, AccessRequired, VersionKnown, StandbyBehind and PermitAnswered are believed
 because of the sender's identity.
 """
 
@@ -93,16 +93,16 @@ class StandbyBehind(Struct, frozen=True, tag=11, array_like=True, forbid_unknown
     lag_s: Annotated[float, Meta(ge=0, le=2**32)]
 
 
-class TurnAsked(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields=True, gc=False):
+class PermitAsked(Struct, frozen=True, tag=12, array_like=True, forbid_unknown_fields=True, gc=False):
     """Asks a voter for permission to rewrite the sender's database files, to remove erased data.
 
-    Voters take turns, so that a majority stays fast (upkeep/erasure_turns.py). Needs message revision 1.
+    Voters take turns, so that a majority stays fast (upkeep/erasure_permits.py). Needs message revision 1.
     """
 
     ticket: Annotated[int, Meta(ge=1, le=2**62)]
 
 
-class TurnAnswered(Struct, frozen=True, tag=13, array_like=True, forbid_unknown_fields=True, gc=False):
+class PermitAnswered(Struct, frozen=True, tag=13, array_like=True, forbid_unknown_fields=True, gc=False):
     """Says whether a voter lets the asking node rewrite its database files now, to remove erased data."""
 
     ticket: int
@@ -121,8 +121,8 @@ NodeNotice: TypeAlias = (
     | AccessRequired
     | VersionKnown
     | StandbyBehind
-    | TurnAsked
-    | TurnAnswered
+    | PermitAsked
+    | PermitAnswered
 )
 
 encode_notice = msgspec.msgpack.Encoder().encode
@@ -154,8 +154,8 @@ def is_about_standbys(body: bytes) -> bool:
     return body[1:2] == b"\x0b"
 
 
-def is_about_turns(body: bytes) -> bool:
-    """Whether a notice is TurnAsked or TurnAnswered, without decoding it."""
+def is_about_permits(body: bytes) -> bool:
+    """Whether a notice is PermitAsked or PermitAnswered, without decoding it."""
     return body[1:2] in (b"\x0c", b"\x0d")
 
 

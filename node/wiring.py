@@ -108,7 +108,7 @@ from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
 from node.upkeep.erasing import Erasing
 from node.upkeep.erasing_pause import PauseFile
-from node.upkeep.erasure_turns import ErasureTurns
+from node.upkeep.erasure_permits import ErasurePermits
 from node.upkeep.expiry_pause import ExpiryPause
 from node.upkeep.leadership import Leadership
 from node.upkeep.membership import MembershipWatch
@@ -258,10 +258,10 @@ class Services:
         self.scrubbing = Scrubbing(
             store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s, data_dir=config.data_dir
         )
-        turns = ErasureTurns(config.node_id, replica)
-        replica.on_notice(turns.take)
+        permits = ErasurePermits(config.node_id, replica)
+        replica.on_notice(permits.take)
         pauses = PauseFile(config.data_dir, config.expired_pause_max_s)
-        self.erasing = Erasing(store, replica, self.committer, self.stamps, turns, pauses)
+        self.erasing = Erasing(store, replica, self.committer, self.stamps, permits, pauses)
         self.expiry_pause = ExpiryPause(store, replica, self.committer, self.stamps, config.data_dir)
         self.expiring = RetentionExpiry(store, replica, self.committer, self.stamps, self.expiry_pause)
         self.sweeping = AttachmentCleanup(store, replica, self.committer, self.stamps, self.expiry_pause)

@@ -354,7 +354,7 @@ class Transact(msgspec.Struct, array_like=True, frozen=True, tag="transact"):
     """An atomic transaction: every operation in one block, or a refusal and no block.
 
     `request_digest` identifies the request; an idempotency key that is reused with another digest is refused.
-    With `stream`, the idempotency key covers a whole bulk stream (storage/apply/streams.py). The transaction
+    With `stream`, the idempotency key covers a whole bulk stream (apply/bulk_lines.py). The transaction
     is refused if a table in `table_ids` was replaced by another table of the same name. `information` adds
     to the block's metadata (stele.format.block.information_bytes). `signed` has one item for each operation,
     if any is signed. `system` has puts to system tables, which `operations` cannot write. They come last in

@@ -241,7 +241,7 @@ class View:
 
     def version(self, table: str, key: str, version: int) -> Revision | None:
         """Revision number `version`, if the view has it. Works for dropped tables too."""
-        return self._version(self._known(table), key, version, self.seq)
+        return self._version(self._existing_table(table), key, version, self.seq)
 
     def history(
         self,
@@ -314,7 +314,7 @@ class View:
 
         Works for dropped tables too.
         """
-        state = self._known(table)
+        state = self._existing_table(table)
         shown = self._newest(state, key, self.seq)
         return self._version(state, key, 0 if shown is None else shown.version + 1, end_seq)
 
@@ -555,7 +555,7 @@ class View:
         seq, leaf_index = entry
         return catalogue_table(self._disk, self._state.row, name, rows.Current(0, seq, leaf_index, 0))
 
-    def _known(self, name: str) -> TableState:
+    def _existing_table(self, name: str) -> TableState:
         table = self._table_state(name)
         if table is None:
             raise TableUnknown(name)
@@ -582,7 +582,7 @@ class View:
         return found
 
     def _active(self, name: str) -> TableState:
-        table = self._known(name)
+        table = self._existing_table(name)
         if not table.active:
             raise TableDropped(name)
         return table

@@ -77,14 +77,14 @@ class Compaction:
         unwanted = self._unwanted_before()
         if unwanted > log.first_index:
             index = max(index, unwanted)
-        elif not self._worth_it(index):
+        elif not self._is_worth_a_tombstone(index):
             return
         # Entries behind the last one applied to the state machine may be needed again after a crash.
         index = min(index, self._machine.applied_index)
         if index > log.first_index:
             log.delete_before(index)
 
-    def _worth_it(self, index: int) -> bool:
+    def _is_worth_a_tombstone(self, index: int) -> bool:
         """Whether the entries before `index` are worth a range tombstone."""
         if index - self._log.first_index >= limits.LOG_COMPACTION_STEP_ENTRIES:
             return True

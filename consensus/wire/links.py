@@ -133,12 +133,12 @@ class Inbound(asyncio.Protocol):
         if not accepted and self._owner.gave_up(hello.sender, known):
             error = LeftBehind("the recovery gave it up; stop it, and keep its data for a comparison")
             proof = self._owner.recovery_proof(self._config.node_id, hello.sender)
-            self._turn_away(hello.sender, error, GivenUp(self._config.node_id, proof))
+            self._refuse_peer(hello.sender, error, GivenUp(self._config.node_id, proof))
             return
         try:
             self._owner.known.check_cluster(hello.sender, hello.cluster_id)
         except ClusterDiffers as differs:
-            self._turn_away(hello.sender, differs, welcome)
+            self._refuse_peer(hello.sender, differs, welcome)
             return
         if not accepted:
             raise IdentityRefused(f"{hello.sender!r} is not another member of this cluster")
@@ -151,7 +151,7 @@ class Inbound(asyncio.Protocol):
         if self._transport is not None:
             self._transport.write(frame(encode(welcome)))
 
-    def _turn_away(self, sender_id: str, error: Exception, answer: Handshake) -> None:
+    def _refuse_peer(self, sender_id: str, error: Exception, answer: Handshake) -> None:
         """Refuses a server, with an answer that tells it why."""
         self._owner.refuse(sender_id, error)
         if self._transport is not None:

@@ -53,20 +53,20 @@ class ReadNotes:
         self._examined: dict[str, set[str] | None] = {}
         """By table, the keys that the statement has examined in all its runs; None after a scan."""
 
-    def _of(self, ledger: str, table: str) -> _Read:
+    def _pending_read(self, ledger: str, table: str) -> _Read:
         return self._pending.setdefault((ledger, table_name(table)), _Read())
 
     def documents(self, ledger: str, table: str, keys: Iterable[str], **members: str) -> None:
         """Record a read of documents for the read log. `table` is a name or an id."""
         if self.log.covers(ledger, table) and (found := dict.fromkeys(keys)):
-            read = self._of(ledger, table)
+            read = self._pending_read(ledger, table)
             read.keys |= found
             read.members |= members
 
     def revision(self, ledger: str, table: str, key: str, seq: int) -> None:
         """Record a read of a revision in block `seq` for the read log. Blocks must come in order."""
         if self.log.covers(ledger, table):
-            read = self._of(ledger, table)
+            read = self._pending_read(ledger, table)
             read.keys[key] = None
             read.first_seq = seq if read.first_seq is None else read.first_seq
             read.members["blocks"] = read.first_seq, seq
@@ -84,9 +84,9 @@ class ReadNotes:
         known.update(new)
         if keys is None or len(known) > LINE_KEYS_MAX:
             self._examined[table] = None
-            self._of(ledger, table).members["scan"] = True
+            self._pending_read(ledger, table).members["scan"] = True
         elif new:
-            self._of(ledger, table).keys |= dict.fromkeys(new)
+            self._pending_read(ledger, table).keys |= dict.fromkeys(new)
 
     def totals(self, ledger: str, table: str, index: str) -> None:
         """Record a range proof for the read log, as a scan of the table.
@@ -94,11 +94,11 @@ class ReadNotes:
         The proof shows totals of the whole table, and amounts and keys near its bounds.
         """
         if self.log.covers(ledger, table):
-            self._of(ledger, table).members |= {"scan": True, "index": index}
+            self._pending_read(ledger, table).members |= {"scan": True, "index": index}
 
     def everything(self) -> None:
         """Record for the read log that the request copies the whole database."""
-        self._of("*", "*").members["scan"] = True
+        self._pending_read("*", "*").members["scan"] = True
 
     def show_nothing(self) -> None:
         """Discard the reads that are not logged yet, because the response shows no contents.

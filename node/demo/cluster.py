@@ -71,7 +71,7 @@ def run_demo(
     data = data.resolve()
     check_data_path("data", data)
     if ignored := sorted(OWN_VARIABLES.intersection(os.environ)):
-        _say(
+        _print_line(
             f"ignoring {', '.join(ignored)}: the demo chooses these settings itself (see steled demo --help)"
         )
     if not data.exists():
@@ -156,13 +156,13 @@ class DemoCluster:
             for number in range(nodes)
         ]
         self._ports = [port + number for number in range(nodes)]
-        self._supervisor = Supervisor(self._write_files(), self._write_ready_file, _say)
+        self._supervisor = Supervisor(self._write_files(), self._write_ready_file, _print_line)
         self._verifier_key: str | None = None
         self._unready = {peer.id for peer in self._peers}
-        self._desk = DrillDesk(data, self._supervisor, self._drilled, self._until_serving, _say)
+        self._desk = DrillDesk(data, self._supervisor, self._drilled, self._until_serving, _print_line)
         endpoints = [peer.http_url for peer in self._peers]
         self._gateway = gateway.DemoGateway(
-            endpoints, self._policy_file, data / "gateway.log", self._write_ready_file, _say
+            endpoints, self._policy_file, data / "gateway.log", self._write_ready_file, _print_line
         )
 
     async def run(self, *, with_sample: bool) -> int:
@@ -173,7 +173,7 @@ class DemoCluster:
         stopped = asyncio.ensure_future(stop.wait())
         try:
             for node_id in wipe_what_drills_left(self._data):
-                _say(f"{node_id} was left damaged by a drill; it starts empty and catches up")
+                _print_line(f"{node_id} was left damaged by a drill; it starts empty and catches up")
             await self._supervisor.start()
             serving = asyncio.ensure_future(self._bring_up(with_sample))
             await asyncio.wait({serving, stopped}, return_when=asyncio.FIRST_COMPLETED)
@@ -183,7 +183,7 @@ class DemoCluster:
             serving.cancel()
         finally:
             stopped.cancel()
-            _say("stopping")
+            _print_line("stopping")
             await self._gateway.stop()
             await self._desk.stop()
             await self._supervisor.stop()
@@ -277,7 +277,7 @@ class DemoCluster:
             write_whole(self._ready_file, json.dumps(self._described()).encode() + b"\n")
         except OSError as error:
             # The nodes still serve, and must be supervised.
-            _say(f"ready_file: {self._ready_file} cannot be written: {error}")
+            _print_line(f"ready_file: {self._ready_file} cannot be written: {error}")
 
     def _described(self) -> dict[str, object]:
         address = self._gateway.address
@@ -319,7 +319,7 @@ class DemoCluster:
             # Only now, so that the kernel cannot choose the port of a node.
             self._gateway.listen(_HOST, self._postgres_port)
         elif self._postgres_port:
-            _say(f"warning: --postgres-port needs the gateway: {install_advice('gateway')}")
+            _print_line(f"warning: --postgres-port needs the gateway: {install_advice('gateway')}")
         await self._desk.start()
         self._write_ready_file()
         sys.stdout.write(ready_text(self._peers, verifier_key, self._policy_file, self._gateway.address))
@@ -350,7 +350,7 @@ class DemoCluster:
             except aiohttp.ClientError:
                 pass  # it does not listen yet
             if await self._was_removed(session, peer):
-                _say(f"{peer.id} was removed from the cluster; it runs, but is not a member")
+                _print_line(f"{peer.id} was removed from the cluster; it runs, but is not a member")
                 return
             await asyncio.sleep(0.05)
 
@@ -386,7 +386,7 @@ class DemoCluster:
             if error.status != 409:
                 raise
             # The user has changed or dropped a table, or has one of that name.
-            _say(f"the sample ledger keeps its tables as they are: {error}")
+            _print_line(f"the sample ledger keeps its tables as they are: {error}")
         else:
             await self._load(session, sample.declared_steps())
 
@@ -405,7 +405,7 @@ class DemoCluster:
             try:
                 await self._until_done(session, "POST", path, body, headers)
             except _Refused as error:
-                _say(f"the sample ledger refuses the sample, and keeps its documents: {error}")
+                _print_line(f"the sample ledger refuses the sample, and keeps its documents: {error}")
                 return
 
     async def _is_loaded(self, session: aiohttp.ClientSession, step: sample.Step) -> bool:
@@ -482,6 +482,6 @@ def _check_free(port: int) -> None:
             raise DemoFailed(f"port: {port} is in use; choose another with --port") from error
 
 
-def _say(text: str) -> None:
+def _print_line(text: str) -> None:
     sys.stderr.write(f"steled demo: {text}\n")
     sys.stderr.flush()

@@ -96,12 +96,12 @@ class DrillDesk:
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             if self._drill.locked():
-                await _say(writer, {"refused": "another drill is in progress"})
+                await _respond(writer, {"refused": "another drill is in progress"})
                 return
             async with self._drill:
                 try:
                     while line := await reader.readline():
-                        await _say(writer, await self._answer(line))
+                        await _respond(writer, await self._answer(line))
                 finally:
                     await self._heal()
         except (ConnectionError, ValueError):
@@ -198,7 +198,7 @@ class DrillDesk:
         return self._data / node_id / "steled.log"
 
 
-async def _say(writer: asyncio.StreamWriter, answer: dict[str, Any]) -> None:
+async def _respond(writer: asyncio.StreamWriter, answer: dict[str, Any]) -> None:
     writer.write(json.dumps(answer).encode() + b"\n")
     await writer.drain()
 

@@ -36,8 +36,8 @@ from msgspec import Struct
 
 from consensus.errors import ConsensusError, NotLeader, TooManyProposals
 from node import limits
+from node.ledger.chains import CURRENT_LINK, Link
 from node.ledger.pacing import YIELDING_DOCUMENTS_MAX, Pacing
-from node.ledger.series import CURRENT_LINK, Link
 from storage.commands import Command, Transact, encode_command, join_group
 from storage.outcomes import Outcome
 
@@ -50,7 +50,7 @@ GROUP_SIZE_BYTES_MAX = 384 << 10
 """A Raft entry stays below this, unless a single command is larger. Larger entries do not speed up a bulk
 load, and make other writes wait longer."""
 
-STREAMED_ENTRY_S_MAX = 0.25
+BULK_ENTRY_S_MAX = 0.25
 """If a Raft entry takes longer than this to be applied, later entries carry less bulk-load data. Other writes
 wait for up to three entries, and on slow or busy machines full-size entries take seconds.
 """
@@ -65,7 +65,7 @@ _EXPECTED_SHARE = 0.97
 again. It is below 1, so that the target falls when clients write without waiting for responses.
 """
 
-_STREAMED_SIZE_BYTES_MAX = 2 * GROUP_SIZE_BYTES_MAX
+_BULK_SIZE_BYTES_MAX = 2 * GROUP_SIZE_BYTES_MAX
 """The most bytes of bulk streams in the commit queue: enough for the next Raft entries.
 
 Further commands wait in their stream, so that hundreds of streams take turns.
@@ -77,7 +77,7 @@ _CLOCK_POLL_S = 0.01
 SWEEP_S = 0.1
 """How often expired commands are looked for."""
 
-SERIES_INTERRUPTED = (
+CHAIN_INTERRUPTED = (
     "this write was not committed, because the write before it failed: repeat both in order. If the outcome "
     "of that write is unknown, first find out whether it was committed, and if so repeat only this one"
 )
@@ -94,7 +94,7 @@ class Overloaded(CommitError):
     """The queue is full. Nothing was written."""
 
 
-class StreamInterrupted(CommitError):
+class PredecessorFailed(CommitError):
     """An earlier command of the same stream failed. Nothing was written."""
 
 
@@ -170,12 +170,12 @@ class _Pending(Struct, eq=False):
     tx: bytes | None
     future: asyncio.Future[Any]
     deadline_s: float
-    streamed: bool
+    is_bulk: bool
     key: str | None
     command: Command | None = None
     """The command, kept while it waits for a table lock, to re-encode it with the table's new field types."""
     link: Link | None = None
-    """The command's position in a chain of ordered writes (series.py)."""
+    """The command's position in a chain of ordered writes (chains.py)."""
     documents: int = 1
     """The number of documents that the command writes, if it is part of a stream."""
     following: Callable[[int], Sequence[Command]] | None = None
@@ -223,8 +223,8 @@ class Committer:
         self._first: deque[_Pending] = deque()
         self._ahead: deque[_Pending] = deque()
         self._single: deque[_Pending] = deque()
-        self._streamed: deque[_Pending] = deque()
-        self._queues = (self._first, self._ahead, self._single, self._streamed)
+        self._bulk: deque[_Pending] = deque()
+        self._queues = (self._first, self._ahead, self._single, self._bulk)
         self._locking = asyncio.Lock()
         self._locked: frozenset[tuple[str, str]] = frozenset()
         """Ledger and name of the locked tables."""
@@ -233,8 +233,8 @@ class Committer:
         self._unlocked = asyncio.Event()
         self._progress_s = -math.inf
         self._pending_size_bytes = 0
-        self._streamed_size_bytes = 0
-        self._streamed_part_size_bytes = GROUP_SIZE_BYTES_MAX
+        self._bulk_size_bytes = 0
+        self._bulk_part_size_bytes = GROUP_SIZE_BYTES_MAX
         self._in_flight: dict[asyncio.Future[object], list[_Pending]] = {}
         self._waiting_for_room: deque[asyncio.Future[None]] = deque()
         self._flush_scheduled = False
@@ -245,7 +245,7 @@ class Committer:
 
     @property
     def pending_commands(self) -> int:
-        return len(self._first) + len(self._ahead) + len(self._single) + len(self._streamed)
+        return len(self._first) + len(self._ahead) + len(self._single) + len(self._bulk)
 
     @property
     def entries_in_flight(self) -> int:
@@ -261,7 +261,7 @@ class Committer:
 
         Raises NotLeader, Overloaded, CommandTooLarge, ShuttingDown or the `admit` callback's error at once.
         The future fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a chain of
-        ordered writes (series.py), it fails with StreamInterrupted if an earlier write has failed.
+        ordered writes (chains.py), it fails with PredecessorFailed if an earlier write has failed.
         """
         queue = self._blocked if self._locked and self._is_blocked(command) else self._single
         link = CURRENT_LINK.get()
@@ -287,8 +287,8 @@ class Committer:
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
         self._admit(command)
-        if queue is self._streamed:
-            self.pacing.note_streamed()
+        if queue is self._bulk:
+            self.pacing.note_bulk()
         elif self.pacing.refuses_writes:
             raise Overloaded("the leader's disk lags behind with its compactions; nothing was written")
         else:
@@ -303,7 +303,7 @@ class Committer:
         future = self._enqueue(encoded, getattr(command, "tx", None), queue, key)
         if queue is self._blocked:
             queue[-1].command = command
-        elif queue is self._streamed and isinstance(command, Transact):
+        elif queue is self._bulk and isinstance(command, Transact):
             queue[-1].documents = len(command.operations)
         return future
 
@@ -333,7 +333,7 @@ class Committer:
         """Queue a command of a bulk stream, waiting for room instead of raising Overloaded.
 
         Commands of other clients go first. `after` is the future of the stream's previous command: if that
-        failed, this one raises StreamInterrupted. `check` is called after the wait, and may raise as well.
+        failed, this one raises PredecessorFailed. `check` is called after the wait, and may raise as well.
 
         Streams use at most half of the queue, so that they never block single writes, and queue only about
         two Raft entries' worth of bytes. Beyond that, each stream waits with one command, in turn.
@@ -342,7 +342,7 @@ class Committer:
         if self._is_blocked(command):
             await self._unlocked.wait()
         waited = False
-        while self._is_full_for_streams() or (self._waiting_for_room and not waited):
+        while self._is_full_for_bulk() or (self._waiting_for_room and not waited):
             room: asyncio.Future[None] = self._loop.create_future()
             if waited:
                 self._waiting_for_room.appendleft(room)
@@ -352,17 +352,17 @@ class Committer:
             try:
                 await room
             except asyncio.CancelledError:
-                self._wake_next_stream()
+                self._wake_next_load()
                 raise
         try:
             if waited and self._is_blocked(command):
                 await self._unlocked.wait()
             if after is not None and after.done() and after.exception() is not None:
-                raise StreamInterrupted("the lines before these were not committed")
+                raise PredecessorFailed("the lines before these were not committed")
             check()
-            return self._submit(command, self._streamed)
+            return self._submit(command, self._bulk)
         finally:
-            self._wake_next_stream()
+            self._wake_next_load()
 
     async def commit_step(
         self, command: Command, *, is_small: bool = False, check: Callable[[], None] = lambda: None
@@ -373,7 +373,7 @@ class Committer:
 
         `check` is called after the wait. Raises as `submit_patiently` and its future do.
         """
-        async with nullcontext() if is_small else self.pacing.turn():
+        async with nullcontext() if is_small else self.pacing.step():
             return await (await self.submit_patiently(command, check=check))
 
     async def settle(self) -> None:
@@ -387,7 +387,7 @@ class Committer:
 
     async def _until_applied(self) -> None:
         self._check_open()
-        queues = [self._single, *filter(None, (self._first, self._streamed))]
+        queues = [self._single, *filter(None, (self._first, self._bulk))]
         await asyncio.gather(*(self._enqueue(b"", None, queue) for queue in queues))
 
     @asynccontextmanager
@@ -458,7 +458,7 @@ class Committer:
         for group in self._in_flight.values():
             for item in group:
                 self._fail([item], CommitUnknown(item.tx, "the node stopped before the commit was confirmed"))
-        self._wake_next_stream()
+        self._wake_next_load()
         if self._sweep is not None:
             self._sweep.cancel()
 
@@ -468,11 +468,11 @@ class Committer:
         if not self._proposer.is_leader:
             raise NotLeader(self._proposer.leader_id)
 
-    def _is_full_for_streams(self) -> bool:
+    def _is_full_for_bulk(self) -> bool:
         return not self._closed and (
             self.pending_commands * 2 >= self._pending_commands_max
             or self._pending_size_bytes * 2 >= self._pending_size_bytes_max
-            or self._streamed_size_bytes >= _STREAMED_SIZE_BYTES_MAX
+            or self._bulk_size_bytes >= _BULK_SIZE_BYTES_MAX
         )
 
     def _may_propose(self) -> bool:
@@ -481,24 +481,24 @@ class Committer:
             return True
         if self._first or len(self._in_flight) >= self._entries_in_flight_max:
             return False
-        if self._streamed and self._holds_streams():
+        if self._bulk and self._holds_bulk():
             return len(self._ahead) + len(self._single) >= _GROUP_AHEAD_COMMANDS_MIN
         return self._are_many(_GROUP_AHEAD_COMMANDS_MIN)
 
-    def _streamed_commands_max(self) -> int:
+    def _bulk_commands_max(self) -> int:
         """The most bulk-load commands that the next Raft entry may take, before size limits apply."""
-        if not self._streamed or not self.pacing.is_yielding:
-            return len(self._streamed)
-        if self._holds_streams():
+        if not self._bulk or not self.pacing.is_yielding:
+            return len(self._bulk)
+        if self._holds_bulk():
             return 0
-        totals = accumulate(item.documents for item in islice(self._streamed, YIELDING_DOCUMENTS_MAX))
+        totals = accumulate(item.documents for item in islice(self._bulk, YIELDING_DOCUMENTS_MAX))
         return max(1, sum(total <= YIELDING_DOCUMENTS_MAX for total in totals))
 
-    def _holds_streams(self) -> bool:
+    def _holds_bulk(self) -> bool:
         """Whether bulk writes must wait for an earlier bulk entry to commit, to favour other writes."""
-        if not self._streamed or not self.pacing.is_yielding:
+        if not self._bulk or not self.pacing.is_yielding:
             return False
-        return any(group[-1].streamed for group in self._in_flight.values())
+        return any(group[-1].is_bulk for group in self._in_flight.values())
 
     def _are_many(self, commands: int) -> bool:
         return self.pending_commands >= commands or self._pending_size_bytes >= GROUP_AHEAD_SIZE_BYTES_MIN
@@ -508,13 +508,11 @@ class Committer:
     ) -> asyncio.Future[Any]:
         future: asyncio.Future[Any] = self._loop.create_future()
         now_s = self._loop.time()
-        item = _Pending(
-            encoded, tx, future, now_s + self._timeout_s, streamed=queue is self._streamed, key=key
-        )
+        item = _Pending(encoded, tx, future, now_s + self._timeout_s, is_bulk=queue is self._bulk, key=key)
         queue.append(item)
         self._pending_size_bytes += len(encoded)
-        if item.streamed:
-            self._streamed_size_bytes += len(encoded)
+        if item.is_bulk:
+            self._bulk_size_bytes += len(encoded)
         if queue is not self._blocked:
             self._schedule()
         if self._on_queued is not None:
@@ -569,26 +567,26 @@ class Committer:
             self._in_flight[proposed] = group
             proposed.add_done_callback(partial(self._applied, self._loop.time()))
             self._on_group(len(encoded), size_bytes)
-        self._wake_next_stream()
+        self._wake_next_load()
 
     def _gather(self) -> tuple[list[_Pending], int]:
         """Dequeue the commands for one Raft entry; return them and their total size in bytes.
 
         The entry gets at least one command of each queue that is not empty, unless two commands do not fit
-        together, or an ordered write (series.py) must wait for the outcome of an earlier entry.
+        together, or an ordered write (chains.py) must wait for the outcome of an earlier entry.
         """
         group: list[_Pending] = []
         linked: set[asyncio.Future[Outcome] | None] = {None}
         size_bytes = others_size_bytes = 0
         for queue in self._queues:
             taken, others_size_bytes = 0, size_bytes
-            taken_max = self._streamed_commands_max() if queue is self._streamed else len(queue)
+            taken_max = self._bulk_commands_max() if queue is self._bulk else len(queue)
             if queue is self._first:
                 taken_max = 1
             while queue and taken < taken_max and (taken == 0 or len(group) < GROUP_COMMANDS_MAX):
                 size_bytes_max = GROUP_SIZE_BYTES_MAX if taken else ENTRY_SIZE_BYTES_MAX
-                if taken and queue is self._streamed:
-                    size_bytes_max = min(size_bytes_max, others_size_bytes + self._streamed_part_size_bytes)
+                if taken and queue is self._bulk:
+                    size_bytes_max = min(size_bytes_max, others_size_bytes + self._bulk_part_size_bytes)
                 following = len(queue[0].encoded)
                 if group and size_bytes + following > size_bytes_max:
                     break
@@ -597,14 +595,14 @@ class Committer:
                         break
                     if link.after not in linked and link.has_gap:
                         self._pending_size_bytes -= following
-                        self._fail([queue.popleft()], StreamInterrupted(SERIES_INTERRUPTED))
+                        self._fail([queue.popleft()], PredecessorFailed(CHAIN_INTERRUPTED))
                         continue
                     linked.add(link.outcome)
                 size_bytes += following
                 group.append(queue.popleft())
                 taken += 1
         self._pending_size_bytes -= size_bytes
-        self._streamed_size_bytes -= size_bytes - others_size_bytes
+        self._bulk_size_bytes -= size_bytes - others_size_bytes
         return group, size_bytes
 
     def _take_all(self) -> list[_Pending]:
@@ -613,16 +611,16 @@ class Committer:
         taken = [item for queue in queues for item in queue]
         for queue in queues:
             queue.clear()
-        self._pending_size_bytes = self._streamed_size_bytes = 0
+        self._pending_size_bytes = self._bulk_size_bytes = 0
         return taken
 
     def _applied(self, proposed_s: float, proposed: asyncio.Future[object]) -> None:
         group = self._in_flight.pop(proposed)
         self._progress_s = self._loop.time()
-        if group[-1].streamed:
+        if group[-1].is_bulk:
             self._adapt(self._progress_s - proposed_s)
         # A stream, such as that of expiry, may pause after its commands: clients must not wait for it.
-        answered = sum(not item.streamed for item in group) if group[-1].streamed else len(group)
+        answered = sum(not item.is_bulk for item in group) if group[-1].is_bulk else len(group)
         delayed = self._delay_s > 0 and answered >= _DELAYED_AFTER_COMMANDS_MIN
         self._expected = int(answered * _EXPECTED_SHARE) if delayed else 0
         error = asyncio.CancelledError() if proposed.cancelled() else proposed.exception()
@@ -638,11 +636,9 @@ class Committer:
 
     def _adapt(self, took_s: float) -> None:
         """Halve the bytes of bulk loads allowed per Raft entry after a slow entry; else add a quarter."""
-        size_bytes = self._streamed_part_size_bytes
-        size_bytes = size_bytes // 2 if took_s > STREAMED_ENTRY_S_MAX else size_bytes * 5 // 4
-        self._streamed_part_size_bytes = min(
-            max(size_bytes, GROUP_AHEAD_SIZE_BYTES_MIN), GROUP_SIZE_BYTES_MAX
-        )
+        size_bytes = self._bulk_part_size_bytes
+        size_bytes = size_bytes // 2 if took_s > BULK_ENTRY_S_MAX else size_bytes * 5 // 4
+        self._bulk_part_size_bytes = min(max(size_bytes, GROUP_AHEAD_SIZE_BYTES_MIN), GROUP_SIZE_BYTES_MAX)
 
     def _resolve(self, group: list[_Pending], outcomes: Sequence[Outcome]) -> None:
         answers = iter(outcomes)
@@ -658,8 +654,8 @@ class Committer:
                 item.future.set_exception(error)
                 item.future.exception()  # Mark it as retrieved, or asyncio logs it when the client is gone.
 
-    def _wake_next_stream(self) -> None:
-        if not self._waiting_for_room or self._is_full_for_streams():
+    def _wake_next_load(self) -> None:
+        if not self._waiting_for_room or self._is_full_for_bulk():
             return
         while self._waiting_for_room:
             room = self._waiting_for_room.popleft()
@@ -677,15 +673,15 @@ class Committer:
         stalled = bool(self._in_flight) and self._progress_s + self._timeout_s <= now_s
         if stalled:
             # Fail all of them, so that no stream continues after a gap.
-            expired += self._streamed
-            self._streamed.clear()
-            self._streamed_size_bytes = 0
+            expired += self._bulk
+            self._bulk.clear()
+            self._bulk_size_bytes = 0
         self._pending_size_bytes -= sum(len(item.encoded) for item in expired)
         self._fail(expired, Overloaded("the command waited too long to be proposed; nothing was written"))
         for group in self._in_flight.values():
             for item in group:
-                if stalled if item.streamed else item.deadline_s <= now_s:
+                if stalled if item.is_bulk else item.deadline_s <= now_s:
                     self._fail([item], CommitUnknown(item.tx, f"not committed within {self._timeout_s:g} s"))
-        self._wake_next_stream()
+        self._wake_next_load()
         busy = self.pending_commands or self._in_flight or self._waiting_for_room
         self._sweep = self._loop.call_later(SWEEP_S, self._expire) if busy else None

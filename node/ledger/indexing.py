@@ -53,7 +53,7 @@ class Indexing:
                 continue
             try:
                 await self._pacing.wait_for_stores()
-                async with self._pacing.turn():
+                async with self._pacing.step():
                     # Ahead of bulk loads, which would block it as long as they last.
                     await asyncio.gather(*[self._submitter.submit_ahead(each) for each in commands])
                 refused = False

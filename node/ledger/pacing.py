@@ -33,7 +33,7 @@ YIELDING_DOCUMENTS_MAX = 64
 An entry can always take one command, however many documents that command has.
 """
 
-TURN_SHARE = 2 / 3
+STEP_SHARE = 2 / 3
 """The share of the time in which background work runs while clients write."""
 
 PAUSE_S_MAX = 0.05
@@ -67,18 +67,18 @@ class Pacing:
     def __init__(self, backlog: Callable[[], Backlog] = lambda: Backlog.NONE) -> None:
         self._backlog = backlog
         self._clock = asyncio.get_running_loop().time
-        self._yielding_until_s = self._streaming_until_s = -math.inf
+        self._yielding_until_s = self._bulk_until_s = -math.inf
         self._paused_until_s = 0.0
-        self._turn = asyncio.Lock()
+        self._stepping = asyncio.Lock()
 
     def note_single(self, command: Command) -> None:
         """Throttle background work for RECENT_S if this non-bulk command is a client's transaction."""
         if isinstance(command, Transact) and command.ledger not in OWN_LEDGERS:
             self._yielding_until_s = self._clock() + RECENT_S
 
-    def note_streamed(self) -> None:
+    def note_bulk(self) -> None:
         """Record that a bulk stream is active, for the next RECENT_S."""
-        self._streaming_until_s = self._clock() + RECENT_S
+        self._bulk_until_s = self._clock() + RECENT_S
 
     @property
     def is_yielding(self) -> bool:
@@ -101,7 +101,7 @@ class Pacing:
 
         It is lower while a bulk load competes with other writes, because those writes wait for its seals.
         """
-        return self.portion(full) if self._clock() < self._streaming_until_s else full
+        return self.portion(full) if self._clock() < self._bulk_until_s else full
 
     async def wait_for_stores(self) -> None:
         """Wait while compactions lag."""
@@ -110,7 +110,7 @@ class Pacing:
             await asyncio.sleep(BACKLOG_POLL_S)
 
     @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
+    async def step(self) -> AsyncIterator[None]:
         """A context manager that paces one commit of background work.
 
         While clients write, such commits run one at a time, with a pause after each.
@@ -118,9 +118,9 @@ class Pacing:
         if not self.is_yielding:
             yield
             return
-        async with self._turn:
+        async with self._stepping:
             await asyncio.sleep(self._paused_until_s - self._clock())
             began_s = self._clock()
             yield
-            pause_s = (self._clock() - began_s) * (1 / TURN_SHARE - 1)
+            pause_s = (self._clock() - began_s) * (1 / STEP_SHARE - 1)
             self._paused_until_s = self._clock() + min(pause_s, PAUSE_S_MAX)

@@ -45,23 +45,23 @@ class Reads:
         self._reader = reader
         self._store = store
         self._machine = machine
-        self._turn = asyncio.Lock()
+        self._slicing = asyncio.Lock()
         self._waiting: list[asyncio.Future[None]] = []
         """A future for each strong read that will share the next confirmation of leadership (`_confirm`)."""
         self._confirming: set[asyncio.Task[None]] = set()
 
     @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
+    async def slice(self) -> AsyncIterator[None]:
         """Serialize blocking work of some milliseconds, and yield to other tasks after it.
 
-        The next turn begins one iteration of the event loop later, plus one for each millisecond of work. So
+        The next slice begins one iteration of the event loop later, plus one for each millisecond of work. So
         heartbeats and other requests run in between, however many clients request pages. One iteration is not
         enough: a write needs several, and libuv accepts one connection in each. Raises Overloaded when the
-        turn does not come in time.
+        slice does not come in time.
         """
         try:
             async with asyncio.timeout(limits.READ_TIMEOUT_S):
-                await self._turn.acquire()
+                await self._slicing.acquire()
         except TimeoutError as error:
             raise Overloaded("too many pages were requested at once") from error
         begun_s = time.perf_counter()
@@ -74,7 +74,7 @@ class Reads:
         if rounds:
             asyncio.get_running_loop().call_soon(self._release_after, rounds - 1)
         else:
-            self._turn.release()
+            self._slicing.release()
 
     async def strong(self) -> None:
         """Wait until the store shows all writes acknowledged before the call (ReadIndex).

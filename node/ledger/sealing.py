@@ -189,9 +189,9 @@ class Sealing:
             self._failed(name, error)
             return
         self._under_way.add(name)
-        submitted.add_done_callback(lambda done: self._done(name, done))
+        submitted.add_done_callback(lambda done: self._on_outcome(name, done))
 
-    def _done(self, name: str, submitted: asyncio.Future[Outcome]) -> None:
+    def _on_outcome(self, name: str, submitted: asyncio.Future[Outcome]) -> None:
         self._under_way.discard(name)
         error = None if submitted.cancelled() else submitted.exception()
         if error is not None:

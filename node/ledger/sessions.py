@@ -75,7 +75,7 @@ class Session:
         self.transaction = transaction
         self.size_bytes = 0
         self.used_s = 0.0
-        self.turn = asyncio.Lock()
+        self.lock = asyncio.Lock()
         """Serializes the requests of a session."""
 
 
@@ -121,7 +121,7 @@ class Sessions:
         the open transactions have grown too large. A transaction that becomes too large is ended.
         """
         session = self._find(tx, ledger, principal)
-        async with session.turn:
+        async with session.lock:
             if self._open.get(tx) is not session:  # It has ended during the wait.
                 self._find(tx, ledger, principal)
             try:
@@ -199,7 +199,7 @@ class Sessions:
             session = next(iter(self._open.values()))
             if session.used_s > idle_since_s:
                 return
-            if session.turn.locked():
+            if session.lock.locked():
                 self._used(session)  # One of its requests is in progress.
                 continue
             self._end_early(session)
@@ -210,7 +210,7 @@ class Sessions:
         Programs that exit leave theirs open. Raises TooManySessions if none has been idle for a few seconds.
         """
         idle_since_s = asyncio.get_running_loop().time() - SESSION_KEPT_S
-        idle = next((each for each in sessions if not each.turn.locked()), None)
+        idle = next((each for each in sessions if not each.lock.locked()), None)
         if idle is None or idle.used_s > idle_since_s:
             raise TooManySessions(why_not)
         self._end_early(idle)

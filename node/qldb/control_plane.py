@@ -48,7 +48,7 @@ _ARN = re.compile(r"arn:aws[\w-]*:qldb:[\w-]*:[0-9]*:ledger/([\w-]+)(?:/table/([
 _STREAM_ARN = re.compile(r"arn:aws[\w-]*:qldb:[\w-]*:[0-9]*:stream/([\w-]+)/([0-9A-Za-z]{22})")
 _NAME = re.compile(r"(?!.*--|[0-9]+$|-|.*-$)[A-Za-z0-9-]{1,32}")
 _NO_KEY = "AWS_OWNED_KMS_KEY"
-_CONVERSION_S = limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S
+_CONVERSION_S = limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S
 
 _EXPORTS = "/ledgers/{name}/journal-s3-exports"
 _STREAMS = "/ledgers/{name}/journal-kinesis-streams"

@@ -61,7 +61,7 @@ _Members = dict[str, Any]
     "The command is executed.",
     permission="public",
     body_size_bytes_max=QLDB_REQUEST_SIZE_BYTES_MAX,
-    work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
+    work_timeout_s=limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
 )
 async def send_command(call: Call, session_commands: SessionCommands) -> Response:
     """Execute a command of an Amazon QLDB driver (SendCommand)."""
@@ -130,7 +130,7 @@ class SessionCommands:
                 return "CommitTransaction", await self._settled(call, token, request.commit_transaction)
             raise QldbError("InvalidSessionException", "No such session")
         call.names = (session.ledger,)
-        async with session.turn:
+        async with session.lock:
             await self.front.check_again(call)
             if request.start_transaction is not None:
                 return "StartTransaction", await self._start_transaction(session)
@@ -192,7 +192,7 @@ class SessionCommands:
         except InvalidIon as error:
             raise QldbError("BadRequestException", f"a parameter cannot be read: {error}") from error
         # A failed statement is part of the digest, too, because the driver has hashed it.
-        kept = _kept(asked.statement)
+        kept = _masked_statement(asked.statement)
         found.add(Statement(kept, self.writer.stamps.now_us(), digest))
         try:
             async with self.transactions.using(found.id, session.ledger, session.principal) as transaction:
@@ -384,7 +384,7 @@ def _consumed(reads: int) -> _Members:
     return {"ReadIOs": reads, "WriteIOs": 0}
 
 
-def _kept(statement: str) -> str:
+def _masked_statement(statement: str) -> str:
     """The statement for the journal, with its literals masked.
 
     Contents in the statement would otherwise remain after their erasure.

@@ -161,12 +161,12 @@ class Session:
     last_write: Fingerprint | None = None
     """The transaction that has just committed writes, until the driver begins another or aborts."""
 
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
     @property
     def is_unused(self) -> bool:
         """Whether it has no live transaction, and no request in progress."""
-        return (self.open is None or self.open.is_expired()) and not self.turn.locked()
+        return (self.open is None or self.open.is_expired()) and not self.lock.locked()
 
 
 class DriverSessions:
@@ -235,7 +235,7 @@ class DriverSessions:
     def _expire(self) -> None:
         while self._begun:
             session, begun = self._begun[0]
-            if not begun.is_expired() or session.turn.locked():
+            if not begun.is_expired() or session.lock.locked():
                 break
             self._begun.popleft()
             begun.clear()

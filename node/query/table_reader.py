@@ -99,11 +99,11 @@ class Pager:
             for part, page in zip(parts, pages, strict=False):
                 yield part, page
                 if page.after is not None or page.place is not None:
-                    yield from self._rest(part, page)
+                    yield from self._later_pages(part, page)
             begin += len(pages)
             at_once = min(4 * at_once, QUERY_PAGES_AT_ONCE)
 
-    def _rest(self, first: _Paged, page: Page) -> Iterator[tuple[_Paged, Page]]:
+    def _later_pages(self, first: _Paged, page: Page) -> Iterator[tuple[_Paged, Page]]:
         rows_requested = first.rows
         following = self._following(first, page, rows_requested)
         while (wanted := following) is not None:

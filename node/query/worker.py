@@ -93,7 +93,7 @@ class _Node:
         if self._received and wanted[0] in self._received:
             return self._received.pop(wanted[0])
         self.send(Wants([*wanted]))
-        return self._given()
+        return self._receive_pages()
 
     def finish(self, result: Answer | Refusal) -> None:
         self._receive_awaited()
@@ -104,9 +104,9 @@ class _Node:
         if (wanted := self._awaited) is not None:
             if len(self._received) >= PAGES_AHEAD_MAX:
                 del self._received[next(iter(self._received))]
-            self._awaited, self._received[wanted] = None, self._given()
+            self._awaited, self._received[wanted] = None, self._receive_pages()
 
-    def _given(self) -> Sequence[Page]:
+    def _receive_pages(self) -> Sequence[Page]:
         given = _read(self._requests)
         if not isinstance(given, Given):
             raise EOFError

@@ -84,9 +84,9 @@ class Authors:
             part = revisions[first : first + REVISIONS_AT_ONCE]
             contexts = [] if proved is None else [*filter(None, map(self._context, part))]
             while contexts:
-                async with reads.turn():
+                async with reads.slice():
                     contexts = [*self._leaves.place(self._journal, contexts)]
-            async with reads.turn():
+            async with reads.slice():
                 found += [self.members(each) + self._proof_member(each, proved) for each in part]
         return found
 

@@ -135,7 +135,7 @@ class Declaring:
     async def _validate(self, validation: Validation, command: DeclareTable, deadline_s: float) -> View:
         """Check all documents against the new declaration; return the view as of which they are valid."""
         while True:
-            async with self.writer.reads.turn():
+            async with self.writer.reads.slice():
                 view, info = self._table(command.ledger, command.ledger_id, command.table)
                 if info.id != command.table_id:
                     raise TableDropped(command.table, replaced=True)

@@ -39,7 +39,7 @@ SEARCH_REVISIONS_MAX = 50_000
 It does not count bytes, because its end must disclose no more than the blocks' headers do.
 """
 
-TURN_COST_MAX = 4_000
+SLICE_COST_MAX = 4_000
 ACT_COST = 20
 SKIPPED_BYTES_PER_COST = 1_024
 """Scanning this many bytes of leaves costs one unit of a search's budget, as does skipping a block."""
@@ -115,15 +115,15 @@ class JournalActs:
                 )
         return found
 
-    def turn(self, seqs: range) -> tuple[list[Act], range]:
+    def slice(self, seqs: range) -> tuple[list[Act], range]:
         """Search one batch of blocks for events such as erasures and schema changes.
 
-        Stops at TURN_COST_MAX, or when exhausted. Returns the events, and the blocks not yet searched.
+        Stops at SLICE_COST_MAX, or when exhausted. Returns the events, and the blocks not yet searched.
         """
         acts, cost = list[Act](), 0
         shows_writes = self._may_audit and not self._may_read(self.table)
         for count, (seq, block) in enumerate(self.journal.blocks(seqs)):
-            if cost > TURN_COST_MAX or self.is_exhausted:
+            if cost > SLICE_COST_MAX or self.is_exhausted:
                 return acts, seqs[count:]
             self._revisions += len(block.leaf_ends)
             leaves = b"".join(block.leaf_ends)

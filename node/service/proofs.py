@@ -66,7 +66,7 @@ _MakesEntry = Callable[[str, str, str], Entry]
 Stored = TypeVar("Stored")
 
 
-def _as(kind: type[Stored], stored: bytes) -> Stored:
+def _cast_raw(kind: type[Stored], stored: bytes) -> Stored:
     """Cast stored JSON to `kind` without decoding it. msgspec encodes the raw JSON like a `kind` value."""
     return cast(Stored, msgspec.Raw(stored))
 
@@ -137,11 +137,11 @@ class PlacedLeaves:
             if hashed >= PROVED_LEAVES_AT_ONCE_MAX:
                 break
             block, indexes = journal.block(seq), [each.leaf_index for each in group]
-            header, leaves = _as(Header, block.header), block.leaves
+            header, leaves = _cast_raw(Header, block.header), block.leaves
             paths = paths_in_leaves([leaf_hash(leaf) for leaf in leaves], indexes)
             for index, path in zip(indexes, paths, strict=True):
                 place = Place(header, "", index, _joined(path))
-                self._placed[ledger_id, seq, index] = PlacedLeaf(_as(Leaf, leaves[index]), place)
+                self._placed[ledger_id, seq, index] = PlacedLeaf(_cast_raw(Leaf, leaves[index]), place)
             placed += len(indexes)
             hashed += len(leaves)
         return left[placed:]
@@ -153,7 +153,7 @@ class PlacedLeaves:
         """
         ledger_id = store.id_of(ledger)
         while revisions:
-            async with reads.turn():
+            async with reads.slice():
                 store.check_identity(ledger, ledger_id)
                 revisions = self.place(store.journal(ledger), revisions)
 
@@ -505,10 +505,10 @@ class Prover:
             leaf, place = found.leaf, found.place
         else:
             block = self._journal.block(revision.seq)
-            leaf = _as(Leaf, block.leaves[revision.leaf_index])
+            leaf = _cast_raw(Leaf, block.leaves[revision.leaf_index])
             if placed:
-                place = Place(_as(Header, block.header), self._path(revision.seq))
-        data = _as(dict[str, object], revision.payload) if with_data and revision.payload else UNSET
+                place = Place(_cast_raw(Header, block.header), self._path(revision.seq))
+        data = _cast_raw(dict[str, object], revision.payload) if with_data and revision.payload else UNSET
         if revision.erased_by is None:
             return ShownRevision(leaf, revision.salt.hex(), data, place)
         erasure = self._erasure(revision.erased_by) if with_erasure else UNSET
@@ -519,7 +519,9 @@ class Prover:
             self.uncovered_seq = seq
             return UNSET
         block = self._journal.block(seq)
-        return ShownErasure(_as(Header, block.header), _as(Information, block.information), self._path(seq))
+        return ShownErasure(
+            _cast_raw(Header, block.header), _cast_raw(Information, block.information), self._path(seq)
+        )
 
     def _state(self, table_id: str, key: str) -> StateProof:
         proof = self._store.state_proof(self._ledger, table_id, key)
@@ -535,7 +537,7 @@ class Prover:
         seal = self._shared.seal
         if seal is None:
             last = self.size - 1
-            seal = self._shared.seal = Seal(_as(Header, self._journal.header(last)), self._path(last))
+            seal = self._shared.seal = Seal(_cast_raw(Header, self._journal.header(last)), self._path(last))
         return DocumentProof("", document, table, seal)
 
 

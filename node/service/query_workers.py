@@ -108,7 +108,7 @@ class QueryWorkers:
     allowed: QueryLimits = field(default_factory=QueryLimits)
     statistics: QueryStatistics = field(default_factory=QueryStatistics, init=False)
     in_node: InNode = field(default_factory=InNode, init=False)
-    _turns: asyncio.Semaphore = field(
+    _slots: asyncio.Semaphore = field(
         default_factory=lambda: asyncio.Semaphore(limits.QUERIES_MAX), init=False
     )
     _queue: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
@@ -169,7 +169,7 @@ class QueryWorkers:
             found = await self._answer(running, ask, read_page, take)
         finally:
             if not running.is_long:
-                self._turns.release()
+                self._slots.release()
         if isinstance(found, Answer) and found.cheap_names is not None:
             self.in_node.admit(ask, found.cheap_names)
         return found
@@ -189,13 +189,13 @@ class QueryWorkers:
         now_s = asyncio.get_running_loop().time
         with suppress(TimeoutError):
             # Only the first in the queue makes room, or another query could take the turn it has freed.
-            async with asyncio.timeout(limits.QUERY_TURN_TIMEOUT_S), self._queue:
+            async with asyncio.timeout(limits.QUERY_SLOT_TIMEOUT_S), self._queue:
                 while True:
-                    makes_room = self._turns.locked() and self._make_room(now_s())
+                    makes_room = self._slots.locked() and self._make_room(now_s())
                     with suppress(TimeoutError):
                         # A query that gives way may take a while to end; end no other one for the same turn.
                         async with asyncio.timeout(None if makes_room else QUERY_READER_WAIT_S):
-                            await self._turns.acquire()
+                            await self._slots.acquire()
                             return
         raise Problem("overloaded", f"{limits.QUERIES_MAX} queries are running already")
 
@@ -227,7 +227,7 @@ class QueryWorkers:
             if not ended.is_long:
                 return True
         oldest.is_long = True
-        self._turns.release()
+        self._slots.release()
         with suppress(ProcessLookupError):
             os.setpriority(os.PRIO_PROCESS, oldest.process.pid, _LONG_NICENESS)
         return True
@@ -310,14 +310,14 @@ class QueryWorkers:
                 await self._note(found, ask, take)
             if not isinstance(found, Wants):
                 return found
-            message = await _given(found, read_page)
+            message = await _read_pages(found, read_page)
 
     async def close(self) -> None:
         while self._idle:
             await end_async(self._idle.pop())
 
 
-async def _given(wants: Wants, read_page: ReadPage) -> Given:
+async def _read_pages(wants: Wants, read_page: ReadPage) -> Given:
     """Read the pages that a worker requests, until their total exceeds QUERY_PAGE_SIZE_BYTES."""
     pages: list[Page] = []
     size_bytes = 0

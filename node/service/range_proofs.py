@@ -76,7 +76,7 @@ class RangeProof:
         Raises Problem (overloaded), Overloaded, LedgerUnknown and LedgerReplaced.
         """
         if not self.is_done:
-            async with self._views.reads.turn():
+            async with self._views.reads.slice():
                 self._check()
                 self._fill(1.0)
         piece = b"".join(self._ready), self._shown_keys.copy()

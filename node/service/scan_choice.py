@@ -32,7 +32,7 @@ async def prefers_scan(reads: Reads, view: View, wanted: WeighRanges, cache_size
     after = wanted.place
     for low, high in wanted.ranges:
         while True:
-            async with reads.turn():
+            async with reads.slice():
                 entries = view.index_entries(wanted.table, wanted.index, IndexRange(low, high, after))
             # Keys that follow the index, as those of a log follow its times, are in the same blocks.
             descents = sum([key < before for (_, before), (_, key) in pairwise(entries)])

@@ -116,7 +116,7 @@ class SourceTimes:
         newest = view.history(SOURCE_TABLE, "settings", None, 1)
         found, copying, later = set[str](), set[str](), set[str]()
         for version in reversed(range(newest[0].version + 1 if newest else 0)):
-            async with self._reads.turn():
+            async with self._reads.slice():
                 settings = view.version(SOURCE_TABLE, "settings", version)
             if settings is None or not (states := _followed(settings)):
                 continue
@@ -150,11 +150,11 @@ class SourceTimes:
             middle = low | 1 << bit
             if middle > self._view.seq:
                 continue
-            async with self._reads.turn():
+            async with self._reads.slice():
                 is_earlier, position = self._probe(middle, time_us)
             if is_earlier:
                 low, found = middle, position
-        async with self._reads.turn():
+        async with self._reads.slice():
             seq = 0 if found is None else self._whole(found)
             later = (each.seq for each, _ in self._forwards(seq) if each.seq > seq)
             next_seq, is_exact = next(later, self._view.seq + 1), True

@@ -144,7 +144,7 @@ class StatementReads:
             self._addends = None
 
     async def _survey(self, wanted: SurveyIndex) -> Page:
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             survey = self.view.index_survey(wanted.table, wanted.index, wanted.rows)
             if survey is None or survey.after is not None:
                 return Page([], None if survey is None else "")
@@ -272,7 +272,7 @@ class StatementReads:
 
     async def _revisions(self, view: View, wanted: DocumentRead, past: Snapshot | History) -> Page:
         if isinstance(wanted, ByIndex):
-            async with self.views.reads.turn():
+            async with self.views.reads.slice():
                 if isinstance(past, Snapshot) and not past.committed:
                     documents, place = view.index_contents(wanted.table, wanted.index, *_range(wanted))
                     return Page(documents, place=place)
@@ -288,7 +288,7 @@ class StatementReads:
         return Page([(each.key, each.payload) for each in revisions], after)
 
     async def _scanned(self, view: View, wanted: Scan) -> Page:
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             documents, after = view.contents(
                 wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
             )
@@ -313,7 +313,7 @@ class StatementReads:
     async def _scan(self, wanted: Scan) -> Page:
         if self.transaction is None:
             return await self._scanned(self.view, wanted)
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             documents, after = self.transaction.contents(
                 wanted.table,
                 wanted.prefix,
@@ -330,7 +330,7 @@ class StatementReads:
                 self.transaction.remember_index(table, index, low, high, None, descending=False)
 
     async def _by_index(self, wanted: ByIndex) -> Page:
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             if self.transaction is None:
                 documents, place = self.view.index_contents(wanted.table, wanted.index, *_range(wanted))
                 return Page(documents, place=place)
@@ -361,7 +361,7 @@ class StatementReads:
     async def _added(self, parts: Iterator[tuple[int, int] | None]) -> Page:
         count = units = 0
         while True:
-            async with self.views.reads.turn():
+            async with self.views.reads.slice():
                 taken = [*islice(parts, TOTALS_AT_ONCE)]
             for part in taken:
                 if part is None:
@@ -371,7 +371,7 @@ class StatementReads:
                 return Page([], total=(count, str(units)))
 
     async def _next_subtotals(self, wanted: GroupTotals) -> Page:
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             if not wanted.place:
                 self._addends = self._begin_subtotals(wanted)
             steps = [None] if self._addends is None else [*islice(self._addends, SUBTOTAL_STEPS_AT_ONCE)]
@@ -395,7 +395,7 @@ class StatementReads:
         if isinstance(wanted, ByKey):
             found = view.get(wanted.table, wanted.key)
             return [found] if found is not None and _has_content(found) else [], None
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             page = view.scan(
                 wanted.table,
                 wanted.prefix,
@@ -486,7 +486,7 @@ class StatementReads:
             for table in tables_of(self.view):
                 if table.state == "active" and self._may_read(table.name):
                     self.transaction.remember_keys(table.name)
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             page = changes.page(wanted)
         self.names.update(dict(page.documents))
         return page
@@ -564,7 +564,7 @@ class StatementReads:
         now = self.view.table(table)
         cost_left = FORMER_INDEX_COST_AT_ONCE + (0 if now is None else now.documents)
         while cost_left > 0:
-            async with self.views.reads.turn():
+            async with self.views.reads.slice():
                 found = view.hold_former_index(self.view, table, index, FORMER_INDEX_COST_AT_ONCE)
             if isinstance(found, bool):
                 survey = self.view.index_survey(table, index)
@@ -581,7 +581,7 @@ class StatementReads:
             self.view.check_table(table)
             return Page([], None)  # It was created after `end`.
         since = await self._since(past)
-        async with self.views.reads.turn():
+        async with self.views.reads.slice():
             if isinstance(wanted, ByVersions):
                 revisions, behind = page_of_versions(view, table, wanted, since, _revisions_at_once(wanted))
             elif isinstance(wanted, ByKey) and wanted.version is not None:

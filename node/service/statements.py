@@ -267,9 +267,9 @@ class Statements:
         if found.schema_change is not None:
             detail = "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
             raise Problem("query-invalid", detail, sqlstate=UNSET if ask.postgres is None else IN_TRANSACTION)
-        return await self._done(sender, transaction, found)
+        return await self._result_in_transaction(sender, transaction, found)
 
-    async def _done(self, sender: Sender, transaction: Transaction, found: Answer) -> Done:
+    async def _result_in_transaction(self, sender: Sender, transaction: Transaction, found: Answer) -> Done:
         erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
         return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
@@ -381,7 +381,7 @@ class Statements:
                     warnings = tuple(changes.warnings)
                     return Done(found.lines if found.tag else lines, seq, warnings=warnings, tag=found.tag)
                 # In Stele's dialect, the answer of a write has no count of erased documents.
-                done = await self._done(
+                done = await self._result_in_transaction(
                     sender, transaction, found if found.tag else replace(found, sources=None)
                 )
                 if transaction.only_reads and not signed:
@@ -465,7 +465,9 @@ class Statements:
             raise _already_committed(first) from error
         if not replay.writes_same(after, [(table_name(each.table), each.key) for each in leaves]):
             raise _already_committed(first)
-        return (await self._done(sender, replay, found))._replace(seq=first.seq, repeated=True)
+        return (await self._result_in_transaction(sender, replay, found))._replace(
+            seq=first.seq, repeated=True
+        )
 
 
 _SIGNED_OTHERS = Refused(

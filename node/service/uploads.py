@@ -56,7 +56,7 @@ class _Digest:
 
     state: hashlib._Hash = field(default_factory=hashlib.sha256)
     chunks: int = 0
-    turn: asyncio.Lock = field(default_factory=asyncio.Lock)
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
 
 
 class Open(NamedTuple):
@@ -287,7 +287,7 @@ class Uploads:
         while (digest := await self._hash(upload, 1, {})).chunks < record.chunks:
             if asyncio.get_running_loop().time() > until_s:
                 raise Problem("check-incomplete", "the file's digest is being computed; repeat the commit")
-            async with self._writer.reads.turn():
+            async with self._writer.reads.slice():
                 pass
         if digest.state.hexdigest() != record.sha256:
             await self.abort(upload, stamp, "the chunks do not have the announced digest")
@@ -303,7 +303,7 @@ class Uploads:
         digest = self._digests[place] = self._digests.pop(place, _Digest())
         if len(self._digests) > DIGESTS_KEPT_MAX:
             del self._digests[next(iter(self._digests))]
-        async with digest.turn:
+        async with digest.lock:
             for _ in range(chunks_max):
                 content = known.get(digest.chunks) or _stored_chunk(upload, digest.chunks)
                 if content is None:

@@ -16,11 +16,11 @@ from msgspec.structs import astuple, replace
 
 from consensus.errors import ConsensusError
 from node.access.roles import NODE, Principal, require, require_for_condition
+from node.ledger.chains import CURRENT_LINK
 from node.ledger.closed_periods import why_closed
 from node.ledger.committer import CommitError, Committer, CommitUnknown, Submit
 from node.ledger.ledger_acts import LedgerActs
 from node.ledger.reads import Reads
-from node.ledger.series import CURRENT_LINK
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
 from node.problems import Problem
@@ -360,7 +360,7 @@ class Writer:
             while not validation.is_done(self.store.view(ledger)):
                 if validation.restarts > VALIDATION_RESTARTS_MAX:
                     raise Problem("condition-failed", "a referenced table keeps losing keys: try again")
-                async with self.reads.turn():
+                async with self.reads.slice():
                     self.store.check_identity(ledger, command.ledger_id)
                     validation.step(self.store.view(ledger), self.store.journal(ledger), command.table_id)
 

@@ -108,7 +108,7 @@ class Checkpoints:
         InvariantBroken if another root was signed for the same size before: the journal on this disk has then
         changed.
         """
-        made, signed = await self._made(trees)
+        made, signed = await self._sign_unstored(trees)
         if made:
             self._store.checkpoints.keep(made)
         self._signed.update(signed)
@@ -118,7 +118,7 @@ class Checkpoints:
 
         `sync` waits until writes are on disk. Raises as `sign` does.
         """
-        made, signed = await self._made(trees)
+        made, signed = await self._sign_unstored(trees)
         if made:
             places = {(number, size) for number, size, _ in made}
             self._on_the_way |= places
@@ -127,7 +127,7 @@ class Checkpoints:
             self._on_the_way -= places
         self._signed.update(signed)
 
-    async def _made(self, trees: Sequence[Tree]) -> tuple[list[tuple[int, int, str]], _Signed]:
+    async def _sign_unstored(self, trees: Sequence[Tree]) -> tuple[list[tuple[int, int, str]], _Signed]:
         """Sign checkpoints for `trees`, without storing them. Raises as `sign` does.
 
         Returns a list of (ledger number, size, signed checkpoint) to store, and {ledger id: (size, key ids)}

@@ -23,7 +23,7 @@ from node.ledger.applied import Idle
 from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
 from node.upkeep.erasing_pause import PauseFile
-from node.upkeep.erasure_turns import ErasureTurns
+from node.upkeep.erasure_permits import ErasurePermits
 from storage.erasure.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
 from storage.errors import FilesRemain, RewriteDeferred
 from storage.store import Store
@@ -74,11 +74,11 @@ class Erasing:
         log: Log,
         committer: Committer,
         stamps: Stamps,
-        turns: ErasureTurns,
+        permits: ErasurePermits,
         pauses: PauseFile,
     ) -> None:
         self._pauses = pauses
-        self._turns = turns
+        self._permits = permits
         self._store = store
         self._log = log
         self._committer = committer
@@ -109,7 +109,7 @@ class Erasing:
         They may not have that entry yet, or their turn to purge database files comes before this node's.
         """
         if self.waiting_for(index) == "files":
-            return self._turns.awaited_ids()
+            return self._permits.awaited_ids()
         status = self._log.status()
         return [
             each.id
@@ -162,7 +162,7 @@ class Erasing:
             # Without this moment for the log, the newest would wait for another pass and its pause.
             await asyncio.sleep(ERASURE_POLL_S)
         if self._ready():
-            async with self._turns.turn():
+            async with self._permits.permit():
                 await self._clear_files(self._ready())
 
     def _ready(self) -> list[Pending]:

@@ -54,7 +54,7 @@ def rejoin_if_restored(config: Config, progress: Progress) -> None:
         members, keys = members_of(store.raft_rows), store.checkpoints.cosigner_keys()
     if keys is not None and not keys.startswith(f"{config.cluster}/{config.node_id}+"):
         return  # The start refuses the data of another node.
-    others = _others(config, members)
+    others = _other_nodes(config, members)
     if not others:
         return
     voters = [each for each in others if each.voter]
@@ -76,7 +76,7 @@ def rejoin_if_restored(config: Config, progress: Progress) -> None:
     _log.warning("the restored backup is set aside; copying the running cluster's data", backup=str(aside))
 
 
-def _others(config: Config, members: Membership) -> list[Member]:
+def _other_nodes(config: Config, members: Membership) -> list[Member]:
     """All other nodes: the `members` recorded in a backup, and configured peers that have joined since."""
     joined = [
         Member(id=peer.id, zone=peer.zone, host=peer.raft_host, port=peer.raft_port)

@@ -42,7 +42,7 @@ EXPIRY_POLL_S_PER_TABLE = 0.01
 """Checks for expired contents are this far apart per table with expiry, but at least EXPIRY_POLL_S."""
 
 CURSORS_SAVED_S = 10.0
-STEPS_PER_TURN_MAX = 200
+STEPS_PER_VISIT_MAX = 200
 """After so many searches and batches in one table, the other tables get their turn."""
 
 _log = structlog.get_logger("node.expiring")
@@ -176,7 +176,7 @@ class RetentionExpiry:
         """Find and erase a table's expired documents, for a bounded number of steps; True if work remains."""
         progress, steps = self._progress_of(table), 0
         try:
-            while steps < STEPS_PER_TURN_MAX and await self._step(table, progress):
+            while steps < STEPS_PER_VISIT_MAX and await self._step(table, progress):
                 steps += 1
         except (NotLeader, CommitError) as error:
             progress.retry_s = min(2 * progress.retry_s, EXPIRY_INTERVAL_S)
@@ -188,7 +188,7 @@ class RetentionExpiry:
                 "expired contents erased", ledger=table.ledger, table=table.id, documents=progress.erased
             )
             progress.erased = 0
-        return steps == STEPS_PER_TURN_MAX
+        return steps == STEPS_PER_VISIT_MAX
 
     async def _step(self, table: ExpiringTable, progress: _Progress) -> bool:
         """Search for expired documents, and erase one batch if an expiry run is in progress.
@@ -209,12 +209,12 @@ class RetentionExpiry:
         if found.is_complete or found.oldest_due_us:
             progress.oldest_due_us = found.oldest_due_us
         if found.documents:
-            async with self._committer.pacing.turn():
+            async with self._committer.pacing.step():
                 await self._erase(table, progress, found.documents)
         elif found.oldest_due_us and is_allowed and not progress.run_at_us and now_s >= progress.next_run_s:
             progress.begin_run(now_us)
         elif not found.is_complete:
-            await _rest(began_s, SEARCHING_SHARE_MAX)
+            await _pause_for_share(began_s, SEARCHING_SHARE_MAX)
         else:
             if progress.run_at_us:
                 progress.end_run(now_s + EXPIRY_INTERVAL_S)
@@ -230,6 +230,6 @@ class RetentionExpiry:
         progress.batch_size = min(max(fitting, 1), BATCH_DOCUMENTS_MAX)
 
 
-async def _rest(began_s: float, share: float) -> None:
+async def _pause_for_share(began_s: float, share: float) -> None:
     """Pause, so that the work since `began_s` takes this share of the time."""
     await asyncio.sleep(min((time.perf_counter() - began_s) * (1 / share - 1), EXPIRY_POLL_S))

@@ -177,7 +177,9 @@ class Upgrading:
         if len(connected) < len(versions):
             connected.append(self._version)
         self._note(min(connected, default=PROTOCOL_VERSION_MAX))
-        self._tell({peer_id for peer_id, version in versions.items() if version >= PROTOCOL_VERSION_MAX})
+        self._announce_version(
+            {peer_id for peer_id, version in versions.items() if version >= PROTOCOL_VERSION_MAX}
+        )
 
     def take(self, peer_id: str, body: bytes) -> None:
         """Adopt the cluster's protocol version from a peer if it is unknown here. Ignores other messages."""
@@ -191,7 +193,7 @@ class Upgrading:
             _log.info("protocol version of all members", version=version, before=self._version)
             self._version = self._store.members_version = version
 
-    def _tell(self, connected: set[str]) -> None:
+    def _announce_version(self, connected: set[str]) -> None:
         """Send the cluster's protocol version to each member, once per connection and when it changes."""
         self._told = {peer_id: version for peer_id, version in self._told.items() if peer_id in connected}
         for peer_id in connected:

@@ -74,7 +74,7 @@ def change_request(
     if isinstance(command, RequestApproval):
         nonce = None if is_twin(command) else _nonce(state, transition, command, index)
         return _request(state, transition, command, nonce)
-    request = _found(state, transition, command.request)
+    request = _stored_request(state, transition, command.request)
     if request is None:
         return Refused("approval-unknown", f"no request {command.request.hex()} waits for approvals")
     if isinstance(command, EndApproval):
@@ -331,7 +331,7 @@ def end_requests_to_write(state: LedgerState, transition: Transition, erasure: E
             _remove(state, transition, tx, why)
 
 
-def _found(state: LedgerState, transition: Transition, tx: bytes) -> ApprovalRequest | None:
+def _stored_request(state: LedgerState, transition: Transition, tx: bytes) -> ApprovalRequest | None:
     if tx not in state.approval_requests:
         return None
     key = keys.approval_request(state.number, tx)

@@ -21,6 +21,7 @@ from storage.apply.approval_requests import (
     is_outdated,
 )
 from storage.apply.block_times import close_time, correct_time
+from storage.apply.bulk_lines import load_lines
 from storage.apply.catalogue import CatalogueChange, change_catalogue
 from storage.apply.erasure import erase
 from storage.apply.imported import id_to_import, import_blocks
@@ -35,7 +36,6 @@ from storage.apply.retention_checks import (
     tables_kept,
 )
 from storage.apply.seal import forget_unsealed, seal, seal_due, work_ahead
-from storage.apply.streams import load_lines
 from storage.apply.transact import refusal, transact
 from storage.apply.transition import Dispute, Transition
 from storage.apply.undated import UndatedEntry

@@ -43,7 +43,7 @@ def replay(state: LedgerState, transition: Transition, command: Replay) -> Commi
         return Refused("import-refused", detail)
     refused = None
     for transaction in fresh:
-        wrong = _wrong(state, transition, transaction)
+        wrong = _defect(state, transition, transaction)
         if wrong is not None:
             refused = Refused("import-refused", f"transaction {following}: {wrong}")
             break
@@ -58,7 +58,7 @@ def replay(state: LedgerState, transition: Transition, command: Replay) -> Commi
     return refused or Committed(state.size - 1, state.last_at, bytes(16), ())
 
 
-def _wrong(state: LedgerState, transition: Transition, transaction: ReplayedTransaction) -> str | None:
+def _defect(state: LedgerState, transition: Transition, transaction: ReplayedTransaction) -> str | None:
     """What is wrong with a transaction, if anything is."""
     if transaction.at > limits.IMPORTED_TIME_US_MAX:
         return "its time is later than the year 8940"

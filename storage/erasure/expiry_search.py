@@ -126,7 +126,7 @@ class SearchStep:
                 return
             if not contents:
                 continue
-            document, kept = Expired(leaf.key, leaf.version), self._kept(leaf, at_us)
+            document, kept = Expired(leaf.key, leaf.version), self._hold_or_retention_end(leaf, at_us)
             if isinstance(kept, Hold):
                 self._cursor.add(Wait("hold", kept.id), place, place.seq)
             elif kept > self._now_us:
@@ -193,7 +193,7 @@ class SearchStep:
                 return place._replace(older=revision_key[len(stem) :] + b"\0")
         return False
 
-    def _kept(self, leaf: Leaf, at_us: int) -> Hold | int:
+    def _hold_or_retention_end(self, leaf: Leaf, at_us: int) -> Hold | int:
         """The legal hold that prevents a document's erasure, or else the time (µs) when its retention ends.
 
         The result only decides when to try the erasure. storage/apply/retention_checks.py enforces the rules.

@@ -27,19 +27,20 @@ class DocumentChange(msgspec.Struct, array_like=True, frozen=True, gc=False):
 class Bounds(msgspec.Struct, array_like=True, frozen=True, forbid_unknown_fields=True, gc=False):
     """The extent of a table's index change log, which has all changes from block `first_seq` on.
 
-    The next truncation keeps the blocks from `turn_seq` on. `changes_total` counts all changes ever logged.
+    The next truncation keeps the blocks from `next_first_seq` on.
+    `changes_total` counts all changes ever logged.
     """
 
     changes_total: int = 0
     first_seq: int = 0
-    turn_seq: int = 0
+    next_first_seq: int = 0
 
     def after(self, seq: int, changes: int) -> Bounds:
         """The change log's new extent after block `seq` has added the given number of changes."""
-        total, first_seq, turn_seq = self.changes_total + changes, self.first_seq, self.turn_seq
+        total, first_seq, next_first_seq = self.changes_total + changes, self.first_seq, self.next_first_seq
         if self.changes_total // limits.INDEX_CHANGES_KEPT < total // limits.INDEX_CHANGES_KEPT:
-            first_seq, turn_seq = turn_seq, seq
-        return Bounds(total, first_seq, turn_seq)
+            first_seq, next_first_seq = next_first_seq, seq
+        return Bounds(total, first_seq, next_first_seq)
 
 
 NO_LOG: Final = Bounds()

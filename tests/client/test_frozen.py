@@ -46,10 +46,10 @@ async def by_role(cluster: Cluster) -> tuple[Node, list[Node]]:
 @pytest.mark.parametrize("case", ["the leader", "a follower", "the leader behind a follower"])
 async def test_one_slow_call_at_most(three: Cluster, case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # Only the watch for silence can end an attempt at a frozen node.
-    once = Transport._once
+    once = Transport._attempt_once
     monkeypatch.setattr(
         Transport,
-        "_once",
+        "_attempt_once",
         lambda self, call, asked: once(self, call, replace(asked, attempt_timeout_s=3_600.0)),
     )
     monkeypatch.setattr(route, "ENDPOINT_DOWN_S", 3_600.0)

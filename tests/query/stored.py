@@ -14,7 +14,7 @@ from node.query.pages import CountEntries
 from node.service.statement_reads import StatementReads
 from stele.query.syntax.declarations import parse_declaration
 from storage.commands import Erase
-from tests.query.test_transactions import _CALL, _done, _turn
+from tests.query.test_transactions import _CALL, _done, _slice
 from tests.storage.driver import LEDGER, committed
 
 
@@ -28,7 +28,7 @@ class Result(NamedTuple):
 def run(driver, text, *parameters, seq=None, transaction=None, path="best", **options):
     """`path` is "best", "scan" for no index, or "documents" for no count of entries."""
     view = transaction.view if transaction else driver.store.view(LEDGER, seq)
-    views = SimpleNamespace(reads=SimpleNamespace(turn=_turn), store=driver.store)
+    views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=driver.store)
     reads, sent, pages = StatementReads(_CALL, views, view, transaction), [], []
 
     def read(wanted):

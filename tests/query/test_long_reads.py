@@ -28,7 +28,7 @@ from stele.query.values.model import Exact
 from storage.commands import BuildIndex, Erase
 from storage.database.cache_sizes import CacheSizes
 from tests.query import random_queries
-from tests.query.test_transactions import _CALL, _done, _turn
+from tests.query.test_transactions import _CALL, _done, _slice
 from tests.storage.driver import LEDGER, Driver, committed
 
 DECLARED = ["kind STRING", "amount DECIMAL(12, 2)", "seen TIMESTAMP", "due DATE", "ratio FLOAT", "n INT"]
@@ -37,7 +37,7 @@ LOOSE = [0, 1, 7, -3, 0.1, 0.2, 1e15, 0.1 + 0.2, "9", "10", "x", None, True, [1]
 
 def ask(driver, text, *, postgres=False, strict=False, requests=None):
     """The rows and warnings of a statement, or its refusal."""
-    views = SimpleNamespace(reads=SimpleNamespace(turn=_turn), store=driver.store)
+    views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=driver.store)
     reads, sent = StatementReads(_CALL, views, driver.store.view(LEDGER)), []
     dialect = Postgres() if postgres else None
 

@@ -25,7 +25,7 @@ from storage.index import removed_entries
 from storage.journal.blocks import Journal
 from storage.outcomes import Committed
 from tests.query.test_index_values import LONG, time
-from tests.query.test_transactions import _CALL, _done, _turn
+from tests.query.test_transactions import _CALL, _done, _slice
 from tests.storage.index.replica import LEDGER, TABLE, Replica
 
 INDEXES = {"by_n": ("n",), "by_x": ("x",), "by_n_x": ("n", "x")}
@@ -48,7 +48,7 @@ def run(replica, text, *, uses_indexes=True, transaction=None, meanwhile=lambda:
     store = SimpleNamespace(
         view=lambda _, seq: replica.view(seq), journal=lambda _: Journal(replica.disk, replica.state)
     )
-    views = SimpleNamespace(reads=SimpleNamespace(turn=_turn), store=store)
+    views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=store)
     reads = StatementReads(_CALL, views, transaction.view if transaction else replica.view(), transaction)
 
     def read(wanted):

@@ -200,10 +200,10 @@ def _done(reading: Coroutine[Any, Any, Page]) -> Page:
 
 
 @asynccontextmanager
-async def _turn() -> AsyncIterator[None]:
+async def _slice() -> AsyncIterator[None]:
     yield
 
 
 _CODEC = codec("json")
 _CALL: Any = SimpleNamespace(names=[LEDGER], principal=SimpleNamespace(may=lambda *_: True))
-_VIEWS: Any = SimpleNamespace(reads=SimpleNamespace(turn=_turn))
+_VIEWS: Any = SimpleNamespace(reads=SimpleNamespace(slice=_slice))

@@ -73,7 +73,7 @@ class Bodies:
 
         self._canonicalizer = canonicalizer
         self._left_bytes = limits.BODIES_IN_FLIGHT_BYTES_MAX
-        self._turns = asyncio.Lock()
+        self._slicing = asyncio.Lock()
         self._arriving: dict[Call, asyncio.Timeout] = {}
         """Bodies that wait for their next bytes, the longest wait first."""
 
@@ -202,18 +202,18 @@ class Bodies:
             ) from error
         except BROKEN_BODY as error:
             raise broken_off(error) from error
-        await self.turn()
+        await self.slice()
         check_client(call)
         await self._check_sender(call)
         return body
 
-    async def turn(self) -> None:
+    async def slice(self) -> None:
         """Yield to the event loop. Waiting callers resume one at a time, in separate loop iterations.
 
         A handler may block the loop for up to ten milliseconds with a large body. Many at once would delay
         the leader's heartbeats.
         """
-        async with self._turns:
+        async with self._slicing:
             await asyncio.sleep(0)
 
     async def _read_within(self, call: Call, size_bytes_max: int) -> bytes:

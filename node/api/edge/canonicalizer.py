@@ -24,7 +24,7 @@ from stele.common import child_process
 CANONICAL_MEDIUM_SIZE_BYTES_MAX = 256 << 10
 """Larger JSON is canonicalized by a separate process, so that smaller bodies do not wait for it."""
 
-CANONICAL_TURN_TIMEOUT_S = 10.0
+CANONICAL_QUEUE_TIMEOUT_S = 10.0
 """How long a large request body may wait in the queue to be canonicalized."""
 
 _MODULE = "node.api.edge.canonical_process"
@@ -73,15 +73,15 @@ class Canonicalizer:
 
 class _Process:
     def __init__(self) -> None:
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._process: subprocess.Popen[bytes] | None = None
 
     async def parts(
         self, text: bytes, size_bytes_max: int, *, is_transaction: bool, declared: Declared | None
     ) -> list[bytes]:
         try:
-            async with asyncio.timeout(CANONICAL_TURN_TIMEOUT_S):
-                await self._turn.acquire()
+            async with asyncio.timeout(CANONICAL_QUEUE_TIMEOUT_S):
+                await self._lock.acquire()
         except TimeoutError:
             raise Problem("overloaded", "too many large requests at once; nothing was written") from None
         try:
@@ -89,10 +89,10 @@ class _Process:
                 partial(self._ask, text, size_bytes_max, is_transaction=is_transaction, declared=declared)
             )
         finally:
-            self._turn.release()
+            self._lock.release()
 
     async def close(self) -> None:
-        async with self._turn:
+        async with self._lock:
             await on_thread(self._end)
 
     def _ask(

@@ -19,7 +19,7 @@ from node.access.approvers import ApproversRefused
 from node.access.deletions import MembersBehind
 from node.access.erasure_switch import ErasureNotAllowed
 from node.access.registry import AccessRefused
-from node.ledger.committer import CommandTooLarge, CommitUnknown, Overloaded, ShuttingDown, StreamInterrupted
+from node.ledger.committer import CommandTooLarge, CommitUnknown, Overloaded, PredecessorFailed, ShuttingDown
 from node.ledger.past import NotPast, TimeAhead
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.reads import NotCaughtUp
@@ -66,7 +66,7 @@ _SLUGS: dict[type[Exception], str] = {
     LogKeyMissing: "log-key-missing",
     Overloaded: "overloaded",
     TooManyProposals: "overloaded",
-    StreamInterrupted: "stream-gap",
+    PredecessorFailed: "stream-gap",
     MembershipInvalid: "invalid-field",
     ClusterDiffers: "other-cluster",
     LeftBehind: "other-cluster",

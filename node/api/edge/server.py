@@ -41,8 +41,8 @@ from node.api.edge.router import Router
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.edge.unread import UnreadAnswers
 from node.api.edge.web_pages import WebPages, preflight_response
+from node.ledger.chains import CURRENT_LINK
 from node.ledger.reads import Reads
-from node.ledger.series import CURRENT_LINK
 from node.problems import Problem
 from node.service.referencing import revealed
 from node.telemetry import Metrics
@@ -177,7 +177,7 @@ class Dispatcher:
             now_s = asyncio.get_running_loop().time()
             deadline_s = deadline_s or now_s + limits.LEADER_WAIT_S
             is_final = call.streaming or call.route.streams or call.header(FORWARDED) is not None
-            is_final |= CURRENT_LINK.get() is not None  # Writes of a series would be repeated in any order.
+            is_final |= CURRENT_LINK.get() is not None  # Writes of a chain would be repeated in any order.
             is_final |= call.extra_wait_s > 0 and call.age_s > limits.READ_TIMEOUT_S  # It may have run.
             if is_final or call.route.leader == "never" or now_s >= deadline_s:
                 if isinstance(outcome, Exception):

@@ -181,7 +181,7 @@ async def put_grant(
     if another ledger or table gets the name. People and groups of the sign-in provider are the principals
     `user:NAME` and `group:NAME`.
     """
-    grant = _asked(call, query)
+    grant = _requested_grant(call, query)
     if grant.role == "backup" and grant.ledger is not None:
         detail = "a backup copies all ledgers: grant the role backup on the cluster, without a ledger"
         raise Problem("invalid-parameter", detail, field="ledger")
@@ -200,13 +200,13 @@ async def put_grant(
 )
 async def delete_grant(call: Call, query: ScopeQuery, registry: Registry) -> web.Response:
     """Revoke a grant. The scope must be the same as when it was granted."""
-    grant = _asked(call, query)
+    grant = _requested_grant(call, query)
     if not await registry.remove_grant(grant, call.principal.name):
         raise Problem("grant-unknown", f"there is no such grant: {grant.key}")
     return web.Response(status=204)
 
 
-def _asked(call: Call, query: ScopeQuery) -> GrantDocument:
+def _requested_grant(call: Call, query: ScopeQuery) -> GrantDocument:
     """The grant that a request names. Raises Problem (invalid-parameter)."""
     principal, role = call.names
     if query.ledger is UNSET and query.table is not UNSET:

@@ -60,8 +60,8 @@ async def list_acts(call: Call, query: ActsQuery, views: Views) -> WholeAnswer[A
     seqs = range(first_seq, last_seq + 1)[:: -1 if query.newest else 1]
     acts, left = list[Act](), seqs[:PAGE_BLOCKS_MAX]
     while left and len(acts) < PAGE_ACTS and not search.is_exhausted:
-        async with views.reads.turn():
-            found, left = search.turn(left)
+        async with views.reads.slice():
+            found, left = search.slice(left)
         acts += found
     searched = seqs.index(left[0]) if left else PAGE_BLOCKS_MAX
     count = searched if len(acts) < PAGE_ACTS else seqs.index(acts[PAGE_ACTS - 1].block) + 1

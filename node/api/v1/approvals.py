@@ -202,7 +202,7 @@ async def list_approvals(
     await views.fresh(call.reading(query))
     found, size_bytes = [], 0
     for tx in writer.store.approval_requests(ledger):
-        async with views.reads.turn():
+        async with views.reads.slice():
             request = writer.store.approval_request(ledger, tx)
             if request is None or not call.principal.may("read", ledger, table_of(request.wanted)):
                 continue

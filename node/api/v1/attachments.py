@@ -352,7 +352,7 @@ async def get_attachment_content(
     while offset < file.size_bytes:
         await gate.check(call)
         number, skipped = divmod(offset, CHUNK_SIZE_BYTES)
-        async with views.reads.turn():
+        async with views.reads.slice():
             content = owner.chunk(file.id, number)[skipped:]
         await response.write(content)
         offset = (number + 1) * CHUNK_SIZE_BYTES

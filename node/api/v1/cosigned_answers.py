@@ -44,7 +44,7 @@ from stele.wire.query_time import TIMEOUT
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
 
 _BODY_SIZE_BYTES_MAX = 2 * limits.QUERY_SIZE_BYTES_MAX
-_RUN_TIMEOUT_S = limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S
+_RUN_TIMEOUT_S = limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S
 _PROBLEMS = (
     "table-unknown",
     "table-dropped",

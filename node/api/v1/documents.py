@@ -345,7 +345,7 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
         raise TableDropped(table, replaced=True)
     pages, scan = 0, view.scan_backwards if query.descending else view.scan
     while True:
-        async with views.reads.turn():
+        async with views.reads.slice():
             page = scan(table, query.prefix, after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
         pages += 1
         if page.revisions or page.after is None or pages >= EMPTY_PAGES_MAX:
@@ -387,7 +387,7 @@ async def get_history(
         return await _prove_history(call, query, views, proofs)
     view = await views.view(call.reading(query))
     table = table_of(name, query.table_id)
-    async with views.reads.turn():
+    async with views.reads.slice():
         shown = _history_page(view, table, key, query)
     return await _history_answer(call, views, shown, view, table, None)
 

@@ -68,7 +68,9 @@ class Progress:
         """
         found, ledger_id = self._erasure(ledger, seq), self.store.id_of(ledger)
         members = self.replica.membership.members
-        replicas = await asyncio.gather(*(self._of(member.id, ledger, seq) for member in members))
+        replicas = await asyncio.gather(
+            *(self._progress_of_node(member.id, ledger, seq) for member in members)
+        )
         self.store.check_identity(ledger, ledger_id)
         header = parse_header(found.block.header)
         return Erasure(
@@ -84,7 +86,7 @@ class Progress:
             replicas=replicas,
         )
 
-    async def _of(self, node_id: str, ledger: str, seq: int) -> ErasureReplica:
+    async def _progress_of_node(self, node_id: str, ledger: str, seq: int) -> ErasureReplica:
         """Ask a node whether it has completed the erasure in block `seq`, or what it waits for."""
         if node_id == self.config.node_id:
             return await self.own(ledger, seq)

@@ -66,7 +66,7 @@ async def post_index(
     created = await create_index(call, writer, wanted, origin)
     view = writer.store.view(call.names[0])
     call.shows(view.ledger_id, view.seq)
-    return answer_struct(_found(call, view, wanted.name), status=201 if created else 200)
+    return answer_struct(_index_named(call, view, wanted.name), status=201 if created else 200)
 
 
 @ROUTES("GET", "", "The indexes.", permission="verify")
@@ -80,7 +80,7 @@ async def list_indexes(call: Call, query: ReadQuery, views: Views) -> WholeAnswe
 async def get_index(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[schemas.Index]:
     """Get an index and its progress while it is being built."""
     view = await views.view(call.reading(query))
-    return answer_struct(_found(call, view, call.names[2]))
+    return answer_struct(_index_named(call, view, call.names[2]))
 
 
 @ROUTES(
@@ -132,7 +132,7 @@ def described_indexes(call: Call, view: View, table: str) -> list[wire.IndexInfo
     return [_described(each, may_read) for each in view.indexes(table)]
 
 
-def _found(call: Call, view: View, name: str) -> schemas.Index:
+def _index_named(call: Call, view: View, name: str) -> schemas.Index:
     table = call.names[1]
     for each in view.indexes(table):
         if each.name == name:

@@ -79,7 +79,7 @@ class ErasuresQuery(ReadQuery, kw_only=True, frozen=True, rename={"start": "from
 async def list_erasures(call: Call, query: ErasuresQuery, views: Views) -> WholeAnswer[ErasureBlocks]:
     """List the blocks that are erasures."""
     view = await views.view(call.reading(query))
-    async with views.reads.turn():
+    async with views.reads.slice():
         found = views.store.erasures(view.ledger, query.start, query.limit + 1)
         journal = views.store.journal(view.ledger)
         shown = [
@@ -99,7 +99,7 @@ async def list_uploads(call: Call, query: UploadsQuery, views: Views) -> WholeAn
     if files is None:
         return answer_struct(UnfinishedUploads([]))
     found = []
-    async with views.reads.turn():
+    async with views.reads.slice():
         page = list(islice(files.all_files(query.after), query.limit))
         for each in page:
             if each.has_record and each.committed_seq is None:
@@ -113,7 +113,7 @@ async def get_inventory(call: Call, query: ViewQuery, views: Views, writer: Writ
     """List all tables: also dropped ones, former ones of a reused name, and system tables."""
     view = await views.view(call.reading(query))
     may, ledger = call.principal.may, view.ledger
-    async with views.reads.turn():
+    async with views.reads.slice():
         tables = [
             StoredTable(
                 each.id, each.is_system, may("read", ledger, each.name), may("erase", ledger, each.name)
@@ -145,7 +145,7 @@ async def list_stored_revisions(
     view = await views.view(call.reading(query))
     if table_name(table) != name or name == CATALOGUE_TABLE:
         raise TableUnknown(table)
-    async with views.reads.turn():
+    async with views.reads.slice():
         page = view.revisions(table, 0, _start(query), query.limit, key=query.key or None)
         contexts = view.table(CONTEXTS_TABLE)
         has_contexts = contexts is not None and contexts.is_system and name != CONTEXTS_TABLE

@@ -146,7 +146,7 @@ async def get_block(
     seq = int(text)
     journal = await views.journal(call.reading(query), seq + 1)
     if not query.proof:
-        async with views.reads.turn():
+        async with views.reads.slice():
             _note(call, journal, range(seq, seq + 1))
             return answer(block_body(journal, journal.block(seq), call))
 
@@ -168,7 +168,7 @@ async def list_blocks(call: Call, query: BlocksQuery, views: Views) -> WholeAnsw
     end = min(query.start + query.limit, journal.size)
     parts: list[bytes] = []
     size_bytes = revisions = 0
-    async with views.reads.turn():
+    async with views.reads.slice():
         for seq in range(query.start, end):
             block = journal.block(seq)
             revisions += len(block.leaves)
@@ -341,7 +341,7 @@ async def export_journal(
     following = query.start
     while following < end:
         await gate.check(call)
-        async with views.reads.turn():
+        async with views.reads.slice():
             # Raises LedgerUnknown if the ledger was deleted. The answer then breaks off, so that it does not
             # look complete.
             # An erasure beyond the journal's end is damage, and is shown so that verifiers refuse it. Only an

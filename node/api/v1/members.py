@@ -96,7 +96,7 @@ async def promote_member(call: Call, replica: Replica, watch: MembershipWatch) -
     """Promote a learner that has caught up to a voter."""
     (member_id,) = call.names
     membership = await watch.settled()
-    member = _known(membership, member_id)
+    member = _member_named(membership, member_id)
     membership.check_not_standby(member_id)
     if not member.voter:
         check_voters(membership)
@@ -107,7 +107,7 @@ async def promote_member(call: Call, replica: Replica, watch: MembershipWatch) -
             )
             raise Problem("member-not-caught-up", detail)
         await replica.promote(member_id)
-        member = _known(replica.membership, member_id)
+        member = _member_named(replica.membership, member_id)
     return answer_struct(_changed(member))
 
 
@@ -127,7 +127,7 @@ async def remove_member(
     """
     (member_id,) = call.names
     membership = await watch.settled()
-    _known(membership, member_id)
+    _member_named(membership, member_id)
     if len(membership.voters) > 1 and any(
         each.id == member_id and each.connected for each in replica.status().members
     ):
@@ -136,7 +136,7 @@ async def remove_member(
     return web.Response(status=204)
 
 
-def _known(membership: Membership, member_id: str) -> Member:
+def _member_named(membership: Membership, member_id: str) -> Member:
     """Find a member. Raises Problem (member-unknown, member-removed)."""
     member = membership.get(member_id)
     if member is None and member_id in membership.retired:

@@ -57,10 +57,10 @@ class QldbImports:
     """
 
     def __init__(self) -> None:
-        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
-    def turn(self, ledger: str) -> asyncio.Lock:
-        return self._turns.setdefault(ledger, asyncio.Lock())
+    def lock_of(self, ledger: str) -> asyncio.Lock:
+        return self._locks.setdefault(ledger, asyncio.Lock())
 
 
 class QldbQuery(Query, kw_only=True, frozen=True):
@@ -120,7 +120,7 @@ async def import_qldb(
     body = await bodies.read(call)
     lines = [_parsed(line, number) for number, line in enumerate(body.splitlines(), start=1)]
     (ledger,) = call.names
-    async with imports.turn(ledger):
+    async with imports.lock_of(ledger):
         await writer.reads.strong()  # After a change of leader, the store may lag behind.
         _check_begun(call, writer)
         importing = _Importing(call, writer, gate, query)

@@ -81,7 +81,7 @@ class StatementQuery(TimedQuery, kw_only=True, frozen=True):
     content=Content(NDJSON),
     body=StatementBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX + limits.COMMIT_SIZE_BYTES_MAX,
-    work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S + limits.STATEMENT_RERUNS_TIMEOUT_S,
+    work_timeout_s=limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S + limits.STATEMENT_RERUNS_TIMEOUT_S,
     problems=(
         "table-unknown",
         "table-dropped",
@@ -172,7 +172,7 @@ class DescribeBody(QueryBody, kw_only=True, frozen=True):
     of_system_ledger=True,
     body=DescribeBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
-    work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
+    work_timeout_s=limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
     problems=("query-invalid", "query-too-large", "client-gone"),
 )
 async def describe_query(

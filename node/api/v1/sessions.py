@@ -204,7 +204,7 @@ class OpenTransactions:
     body=BeginBody,
     body_required=False,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
-    work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
+    work_timeout_s=limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
     problems=("session-limit", "invalid-header"),
 )
 async def begin_session(
@@ -352,7 +352,7 @@ async def list_session_documents(
     A page may have fewer documents than `limit`, or none, and still a `next`.
     """
     table = call.names[2]
-    async with transactions.of(call, query) as transaction, reads.turn():
+    async with transactions.of(call, query) as transaction, reads.slice():
         page = transaction.scan(table, query.prefix, query.after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
     call.note_read(table, (each.key for each in page.documents))
     following = b"" if page.after is None else b',"next":' + encode(page.after)
@@ -538,7 +538,7 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
     content=Content(NDJSON),
     body=QueryBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
-    work_timeout_s=limits.QUERY_TURN_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
+    work_timeout_s=limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
     problems=(
         "session-unknown",
         "session-expired",

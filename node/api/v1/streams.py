@@ -238,7 +238,7 @@ class ChangeStreams:
             await self._check(call, feed.names)
             read_at, piece = self.news.count, b""
             if feed.is_behind:
-                async with self.views.reads.turn():
+                async with self.views.reads.slice():
                     first_seq, piece = feed.next_seq, feed.next()
                     if piece and (notes := call.read_notes) is not None:
                         span = range(first_seq, feed.next_seq)

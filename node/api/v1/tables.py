@@ -211,7 +211,7 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
     name, _, ledger_id = query.after.partition("/")
     if ledger_id:
         views.store.check_identity(ledger, bytes.fromhex(ledger_id))
-    async with views.reads.turn():
+    async with views.reads.slice():
         # `next` is one of these, too: it must not name a table that the sender may not see.
         found = (each for each in tables_of(view, name) if call.principal.may("verify", ledger, each.name))
         shown = list(islice(found, query.limit + 1))

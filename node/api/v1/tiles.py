@@ -91,7 +91,7 @@ async def get_entry_bundle(call: Call, views: Views) -> WholeAnswer[Any]:
     end = place.tree_size(0)
     headers: list[bytes] = []
     for start in range(end - place.width, end, ENTRIES_AT_ONCE_MAX):
-        async with views.reads.turn():
+        async with views.reads.slice():
             headers += map(journal.header, range(start, min(start + ENTRIES_AT_ONCE_MAX, end)))
     bundle = entry_bundle(headers)
     if not _takes_gzip(call):

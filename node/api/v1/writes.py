@@ -21,8 +21,8 @@ from node.api.edge.problems import problem_response
 from node.api.edge.request import Request
 from node.api.edge.route import NDJSON, Call, Content, Routes
 from node.config import Config
-from node.ledger.committer import SERIES_INTERRUPTED
-from node.ledger.series import CURRENT_LINK, Link
+from node.ledger.chains import CURRENT_LINK, Link
+from node.ledger.committer import CHAIN_INTERRUPTED
 from node.problems import Problem
 from stele.wire.writes import SingleWrite, Writes
 
@@ -68,7 +68,7 @@ async def post_writes(
         for index, (write, link) in enumerate(zip(writes, _links(writes), strict=True)):
             if started_size_bytes > limits.CANONICAL_AT_ONCE_SIZE_BYTES_MAX:
                 started_size_bytes = 0
-                await bodies.turn()
+                await bodies.slice()
             started_size_bytes += len(write.body)
             try:
                 request = CarriedRequest(call, inherited, write, is_counted=is_counted)
@@ -125,7 +125,7 @@ async def _answer(
             CURRENT_LINK.set(link)
             await link.wait()
         if link is not None and link.is_broken:
-            response = problem_response(Problem("stream-gap", SERIES_INTERRUPTED), request.carrier.request_id)
+            response = problem_response(Problem("stream-gap", CHAIN_INTERRUPTED), request.carrier.request_id)
         else:
             response = await dispatch.answer(request)
     finally:

@@ -198,7 +198,7 @@ class KeyPublishing:
     async def _statement(self, history: KeyHistory) -> str | None:
         """Sign the next key change that this node needs recorded; None if none is due or signing fails."""
         signers = self._log_keys.signers(self._log_name, history)
-        wanted = self._wanted(history, signers[0]) if signers else None
+        wanted = self._due_change(history, signers[0]) if signers else None
         if wanted is None:
             return None
         try:
@@ -207,7 +207,7 @@ class KeyPublishing:
             _log.warning("cannot sign a statement about keys", reason=str(error))
             return None
 
-    def _wanted(self, history: KeyHistory, log: SigningKey) -> _Unsigned | None:
+    def _due_change(self, history: KeyHistory, log: SigningKey) -> _Unsigned | None:
         """The next key change to record in $system, with the keys that must sign it; None if none is due."""
         if history.log is None:
             return _Unsigned(set_log_text(log.verifier_key()), [log])

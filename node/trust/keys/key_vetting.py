@@ -52,7 +52,7 @@ class KeyVetting:
 
     def told(self, node_id: str, held: KeysHeld) -> None:
         """Record the cosigning keys that a member has sent over its own link."""
-        self._known()[node_id] = held.verifier_keys
+        self._keys_by_node()[node_id] = held.verifier_keys
 
     def may_cosign(self, size: int) -> bool:
         """Whether this node may cosign the first `size` blocks of the ledger $system.
@@ -82,7 +82,7 @@ class KeyVetting:
         changes. A new replica's key is authorized only by the log key. Until that replica confirms its key,
         all checkpoints that cover the key's addition are left out.
         """
-        cosigned_size, history, known = self._cosigned_size(), KeyHistory(), self._known()
+        cosigned_size, history, known = self._cosigned_size(), KeyHistory(), self._keys_by_node()
         found: list[int] = []
         for each in self._keys.statements():
             former = dict(history.replicas)
@@ -100,7 +100,7 @@ class KeyVetting:
         return sorted(set(found))
 
     def _unconfirmed(self) -> list[str]:
-        known = self._known()
+        known = self._keys_by_node()
         return [
             node_id
             for node_id, keys in self._keys.history().replicas.items()
@@ -113,7 +113,7 @@ class KeyVetting:
 
         The majority is of the replicas recorded at that checkpoint. Only keys known to be genuine count.
         """
-        info, known = self._store.ledger(SYSTEM_LEDGER), self._known()
+        info, known = self._store.ledger(SYSTEM_LEDGER), self._keys_by_node()
         found: dict[str, tuple[str, ...]] = {}
         if info is None:
             return found
@@ -133,7 +133,7 @@ class KeyVetting:
                 found = named
         return found
 
-    def _known(self) -> dict[str, tuple[str, ...]]:
+    def _keys_by_node(self) -> dict[str, tuple[str, ...]]:
         """The public keys that each node is known to hold, by node id.
 
         Initially, these are the keys recorded as of the last checkpoint of $system that this node cosigned.

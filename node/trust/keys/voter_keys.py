@@ -91,7 +91,7 @@ class VoterKeys:
         return [lack for each in sorted(voter_ids) if (lack := self._lack(each)) is not None]
 
     def _lack(self, node_id: str) -> _Lack | None:
-        held, history = self._held(node_id), self._history()
+        held, history = self._keys_of_node(node_id), self._history()
         if not held:
             return _Lack(f"{node_id} has not confirmed its cosigner key yet", needs_operator=False)
         named = [str(key) for key in history.replicas.get(node_id, ())]
@@ -109,7 +109,7 @@ class VoterKeys:
             )
         return _Lack(f"{node_id} does not cosign until its key is recorded", needs_operator=False)
 
-    def _held(self, node_id: str) -> Sequence[str]:
+    def _keys_of_node(self, node_id: str) -> Sequence[str]:
         if node_id == self._node_id:
             return self._own_keys()
         incarnation, keys = self._answers.get(node_id, (b"", ()))

@@ -317,7 +317,7 @@ def _print_list(output: Output, backups: list[Backup], incomplete: Set[str] = fr
     output.printer().items(rows, columns)
 
 
-def _some(repository: Repository, place: str) -> list[Backup]:
+def _readable_backups(repository: Repository, place: str) -> list[Backup]:
     """Return all readable backups. Raises RepositoryFailed if `place` has no backups, as after a typo."""
     found = repository.outlines()
     if not found and not repository.unreadable:
@@ -368,7 +368,7 @@ def list_backups(place: str, /, *, output: Output = OUTPUT) -> None:
     The backup with the newest data comes last. Backups that lack a file are marked.
     """
     with _opened(place) as repository:
-        backups = _some(repository, place)
+        backups = _readable_backups(repository, place)
         incomplete = repository.incomplete(backups)
         _print_list(output, backups, incomplete)
         _point_out_incomplete(incomplete)
@@ -389,7 +389,7 @@ def verify_backups(
     check-backup also verifies the data and its signatures.
     """
     with _opened(place) as repository:
-        found = _some(repository, place) if backup is None else [repository.get(backup)]
+        found = _readable_backups(repository, place) if backup is None else [repository.get(backup)]
         failed = set(repository.unreadable) if backup is None else set()
         count = len(found) + len(failed)
         damaged = failed - repository.archived
@@ -476,7 +476,7 @@ def prune(
         because it may need any of the files.
     """
     with _opened(place) as repository:
-        backups = _some(repository, place)
+        backups = _readable_backups(repository, place)
         if not backups:
             raise BackupInvalid("nothing was deleted, because no backup is readable: make a new backup first")
         origins = by_origin(backups)
@@ -497,7 +497,7 @@ def prune(
             raise UsageError(f"{place} holds no backup of the cluster {cluster!r}: see stele backup list")
         lineages = repository.lineages()
         clusters = _without([histories_of(origins[each], lineages) for each in chosen], abandon)
-        kept = [_kept(repository, histories, keep) for histories in clusters]
+        kept = [_backups_to_keep(repository, histories, keep) for histories in clusters]
         if delete_unreadable:
             repository.remove_unreadable()
         if repository.keeps_versions(*reversed(backups)):
@@ -532,7 +532,7 @@ def _without(clusters: list[list[History]], abandoned: tuple[str, ...]) -> list[
     return left
 
 
-def _kept(repository: Repository, histories: list[History], keep: int) -> list[History]:
+def _backups_to_keep(repository: Repository, histories: list[History], keep: int) -> list[History]:
     """Choose the backups that pruning keeps in each of a cluster's `histories`.
 
     Raises BackupInvalid if the newest `keep` backups all lack files.

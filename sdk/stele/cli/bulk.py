@@ -84,7 +84,8 @@ def bulk(
         nonlocal started
         if not started and idempotency_key is None:  # The process may be killed before it prints more.
             complain(
-                f"if this load is interrupted, repeat it with {_again(load_key, records)} to load the rest"
+                f"if this load is interrupted, repeat it with {_repeat_flags(load_key, records)} "
+                "to load the rest"
             )
         started = True
         bar.update(acknowledgements[-1].line, completed=source.position_bytes())
@@ -115,7 +116,9 @@ def bulk(
         if isinstance(error, IdempotencyKeyReused | LastRecordCut):
             complain("what was loaded stays, and a load with another key writes those records a second time")
         elif may_have_loaded or isinstance(error, KeyboardInterrupt):
-            complain(f"what was loaded stays; repeat with {_again(load_key, records)} to load the rest")
+            complain(
+                f"what was loaded stays; repeat with {_repeat_flags(load_key, records)} to load the rest"
+            )
         raise
     if suggests_flags and report.accepted and idempotency_key is None:
         complain(
@@ -123,7 +126,7 @@ def bulk(
             "records are written twice. Flags that change loaded records need an empty table"
         )
     if records.added_bytes:
-        complain(f"repeat with {_again(load_key, records)} to load the rest")
+        complain(f"repeat with {_repeat_flags(load_key, records)} to load the rest")
     return _print_report(report, records, session)
 
 
@@ -151,12 +154,12 @@ def _print_report(report: BulkReport, records: Records, output: Output) -> int:
     if report.refused > REFUSALS_SHOWN_MAX:
         complain(f"{report.refused - REFUSALS_SHOWN_MAX} more records were refused")
     if report.refused:
-        again = _again(report.idempotency_key, records)
+        again = _repeat_flags(report.idempotency_key, records)
         complain(f"correct them in place, and repeat with {again} to load only them")
     return Exit.REFUSED if report.refused else Exit.OK
 
 
-def _again(load_key: str, records: Records) -> str:
+def _repeat_flags(load_key: str, records: Records) -> str:
     """The flags that repeat a load, to add to its command."""
     flags = ["--idempotency-key", load_key, *(f"--inferred={each}" for each in records.inferred)]
     return subprocess.list2cmdline(flags) if sys.platform == "win32" else shlex.join(flags)

@@ -102,12 +102,12 @@ class Connection:
 
     def open_trusting(self, trust: TrustPolicy | None, *, typed: bool = False) -> BlockingClient:
         """A client with another policy than that of the settings."""
-        how = self._how() | {"typed": typed}
+        how = self._client_arguments() | {"typed": typed}
         return BlockingClient(self.endpoints, trust=trust, memory=self.memory(), **how)
 
     def open_async(self, trust: TrustPolicy | None = None, memory: CheckpointFile | None = None) -> Client:
         """An asynchronous client."""
-        return Client(self.endpoints, trust=trust, memory=memory, **self._how())
+        return Client(self.endpoints, trust=trust, memory=memory, **self._client_arguments())
 
     def open_one(self, endpoint: str, **options: Any) -> Client:
         """An asynchronous client that uses one endpoint only. `options` are arguments of Client."""
@@ -123,9 +123,11 @@ class Connection:
 
     def _how_at(self, endpoint: str) -> dict[str, Any]:
         """Client arguments for `endpoint`. Omits the token if that is a downgrade from HTTPS to HTTP."""
-        return self._how() | ({"token": None} if is_downgrade(self.endpoints.split(","), endpoint) else {})
+        return self._client_arguments() | (
+            {"token": None} if is_downgrade(self.endpoints.split(","), endpoint) else {}
+        )
 
-    def _how(self) -> dict[str, Any]:
+    def _client_arguments(self) -> dict[str, Any]:
         """The arguments of a client that do not depend on the command."""
         return {"token": self.token(), "tls": self.tls(), "timeout_s": self.timeout_s, "typed": False}
 

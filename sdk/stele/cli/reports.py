@@ -263,8 +263,8 @@ def _examined(
         importing=info is not None and info.importing,
         copy_id="" if info is None else info.copy_id or "",
         uncleared=_uncleared(client, journal),
-        keys=_own(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
-        access=_own(client, "$access", period, made_at),
+        keys=_own_ledger_report(client, "$system", period, made_at, begun_at) or _KEYS_DENIED,
+        access=_own_ledger_report(client, "$access", period, made_at),
         alarms=[*(each.detail for each in status.warnings), *member_alarms(connection, status)],
         repeat=[
             f"stele {command} --endpoints {connection.endpoints} {trust}"
@@ -288,7 +288,7 @@ def _uncleared(client: BlockingClient, journal: JournalReport) -> list[str]:
     return [each.id for each in replicas if not each.complete]
 
 
-def _own(
+def _own_ledger_report(
     client: BlockingClient, ledger: str, period: Period, made_at: str, recoveries_since: str = ""
 ) -> JournalReport | None:
     """Report on a cluster's own ledger, such as $system; None if it is missing or forbidden."""

@@ -30,7 +30,7 @@ class _NoMemory(InProcessMemory):
 
 
 def _connect(session: Session, trust: TrustPolicy | None) -> BlockingClient:
-    return BlockingClient(session.endpoints, trust=trust, memory=_NoMemory(), **session._how())
+    return BlockingClient(session.endpoints, trust=trust, memory=_NoMemory(), **session._client_arguments())
 
 
 def save_checkpoints(

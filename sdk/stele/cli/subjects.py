@@ -158,7 +158,7 @@ def erase_subject(
             return Exit.NOT_FOUND
         return _carry_out(reached, first, plan, _Files(list_file, pending), steps, output)
 
-    with _turn_at(list_file, steps), session.open() as client:
+    with _locked_list(list_file, steps), session.open() as client:
         if series:
             periods = Periods(client, ledger)
             if list_file is not None and not steps.preview and not list_file.exists():
@@ -198,7 +198,7 @@ def repeat_erasures(
     if not lists or policy is None:
         raise UsageError("give at least one list, and --list-policy, --policy or --verifier-key to verify it")
     texts = [read_list(each) for each in lists]
-    with _turn_at(list_file, steps), session.open() as client:
+    with _locked_list(list_file, steps), session.open() as client:
         reached = client.ledger(ledger)
 
         def plan(_: ErasurePlan | None) -> ErasurePlan:
@@ -214,7 +214,7 @@ def repeat_erasures(
     return Exit.REFUSED if lost and code == Exit.OK and not steps.preview else code
 
 
-def _turn_at(list_file: Path | None, steps: Steps) -> AbstractContextManager[None]:
+def _locked_list(list_file: Path | None, steps: Steps) -> AbstractContextManager[None]:
     """Lock the erasure list file, so that concurrent commands do not overwrite each other's entries."""
     return nullcontext() if list_file is None or steps.preview else one_writer(list_file)
 

@@ -157,12 +157,12 @@ def append_json(value: Any, buffer: bytearray, name: str = "") -> None:
     except RecursionError:
         refused = Invalid(f"{name or 'the value'} is nested too deeply, or contains itself")
     except (TypeError, ValueError) as error:
-        refused = _why(value, name, error)
+        refused = _error_with_path(value, name, error)
     del buffer[start:]
     raise refused
 
 
-def _why(value: Any, name: str, error: Exception) -> Invalid:
+def _error_with_path(value: Any, name: str, error: Exception) -> Invalid:
     """The error with the path of the offending value, which msgspec's error lacks."""
     try:
         _plain(value, name)

@@ -84,14 +84,14 @@ def one_writer(path: Path) -> Iterator[None]:
     lock = path.parent / f".stele-{hashlib.sha256(os.fsencode(path.name)).hexdigest()[:16]}.lock"
     for _ in range(int(_LOCK_WAIT_S / _LOCK_PAUSE_S)):
         with ExitStack() as stack:
-            if _take_turn(lock, stack):
+            if _try_lock(lock, stack):
                 yield
                 return
         time.sleep(_LOCK_PAUSE_S)
     raise TimeoutError(errno.ETIMEDOUT, "another command is writing it: wait for its end", str(path))
 
 
-def _take_turn(lock: Path, stack: ExitStack) -> bool:
+def _try_lock(lock: Path, stack: ExitStack) -> bool:
     """Hold a lock file, and delete it when `stack` closes. Returns False if another process has it."""
     try:
         if sys.platform != "win32" and IS_UNIX:

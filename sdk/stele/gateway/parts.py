@@ -69,19 +69,23 @@ class Tally:
             return refusal
         sqlstate = PARTLY_COMMITTED if refusal.sqlstate in _RETRIED else refusal.sqlstate
         rest = "the next part may be committed, too" if self.is_uncertain else "the rest has failed"
-        return Refusal(sqlstate, f"{self._kept}; {rest}: {refusal}", **refusal.fields)
+        return Refusal(sqlstate, f"{self._committed_note}; {rest}: {refusal}", **refusal.fields)
 
     def check_rolled_back(self) -> None:
         """Raise Refusal if a rollback has not undone all writes."""
         cause = f" after this error: {self.failure}" if self.failure else ""
         if self.is_uncertain:
-            kept = f"{self._kept}, and the next part" if self.statements else "a part of the transaction"
+            kept = (
+                f"{self._committed_note}, and the next part"
+                if self.statements
+                else "a part of the transaction"
+            )
             raise Refusal(OUTCOME_UNKNOWN, f"{kept} may be committed; the rest was rolled back{cause}")
         if self.statements:
-            raise Refusal(PARTLY_COMMITTED, f"{self._kept}; only the rest was rolled back{cause}")
+            raise Refusal(PARTLY_COMMITTED, f"{self._committed_note}; only the rest was rolled back{cause}")
 
     @property
-    def _kept(self) -> str:
+    def _committed_note(self) -> str:
         return f"the transaction's first parts stay committed ({self})"
 
 

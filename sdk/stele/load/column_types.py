@@ -191,7 +191,7 @@ class Chooser:
         is_text_of_file = given == "text" and profile.odd is None
         if profile.follows_mark and mark is not None and not is_text_of_file and name not in self._keys:
             return Column(name, "number", decimal_mark=mark)
-        return self._inferred(profile) if given is None else self._given(profile, given)
+        return self._inferred(profile) if given is None else self._column_typed_by_file(profile, given)
 
     def _is_typed_in(self, name: str) -> bool:
         """Whether the file stores a column's numbers as text, which may have any decimal mark."""
@@ -220,7 +220,7 @@ class Chooser:
             self._noticed["held"].append(profile)
         return Column(profile.name, kind, "held", mark)
 
-    def _given(self, profile: Profile, kind: ColumnType) -> Column:
+    def _column_typed_by_file(self, profile: Profile, kind: ColumnType) -> Column:
         """Make a Column with the type `kind` that the file itself declares, as Parquet does.
 
         Falls back to text for times that are in UTC or have no known zone, and integers that may be codes.

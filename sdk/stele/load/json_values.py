@@ -131,7 +131,7 @@ class _Layout:
             except RecursionError:
                 raise self._malformed("a value is nested too deeply") from None
             except json.JSONDecodeError as error:
-                if len(self._text) - self._at > VALUE_SIZE_BYTES_MAX or not self._more():
+                if len(self._text) - self._at > VALUE_SIZE_BYTES_MAX or not self._read_more():
                     self._line += self._text.count("\n", self._at, error.pos)
                     raise self._malformed(error.msg) from None
         text, self._at = self._text[self._at : end], end
@@ -148,7 +148,7 @@ class _Layout:
             self._at = end
             if self._at < len(self._text):
                 return True
-            if not self._more():
+            if not self._read_more():
                 return False
 
     def _expect(self) -> str:
@@ -156,7 +156,7 @@ class _Layout:
             raise self._malformed("the array does not end")
         return self._text[self._at]
 
-    def _more(self) -> bool:
+    def _read_more(self) -> bool:
         """Read more text. Doubles the buffer, so that large values are rescanned only a few times."""
         self._text = self._text[self._at :]
         self._at = 0

@@ -53,7 +53,7 @@ def copy_definitions(
                 definitions_of(replace(declaration, references=())),
                 closed=declaration.closed,
                 write_once=table.write_once_seq is not None,
-                like=_like(source, declaration),
+                like=_ledger_to_copy(source, declaration),
             )
     for table in tables:
         copy = target.table(table.name)
@@ -64,7 +64,9 @@ def copy_definitions(
             and (wanted.references or table.definitions == copy.definitions)
         ):
             with _explaining_older_nodes(table.name, source.name, target.name):
-                copy = target.declare_table(table.name, definitions_of(wanted), like=_like(source, wanted))
+                copy = target.declare_table(
+                    table.name, definitions_of(wanted), like=_ledger_to_copy(source, wanted)
+                )
         _compare(table, copy, source.name, target)
         for index in table.indexes:
             if index.state != "failed":
@@ -104,7 +106,7 @@ def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
     return [table for table in ledger.tables() if table.state == "active"]
 
 
-def _like(source: BlockingLedger, declaration: Declaration) -> str | None:
+def _ledger_to_copy(source: BlockingLedger, declaration: Declaration) -> str | None:
     """Return the ledger whose table the server must copy, or None if sending `declaration` is enough.
 
     This is the `like` option of table creation. Older nodes refuse it, so it is sent only for fields that a

@@ -149,14 +149,14 @@ def delete_period(
     """
     ledger = client.ledger(period.name)
     if (reason := why_kept(client, listed, period, ledger, archive)) is not None:
-        return _kept(period, reason)
+        return _kept_step(period, reason)
     if archive is None:
         report, export = check_ledger(period, ledger, observer)[0], None
     else:
         report, export = archive.store(period, ledger, observer)
     # Verification can take hours.
     if (reason := why_kept(client, listed, period, ledger, archive)) is not None:
-        return _kept(period, reason)
+        return _kept_step(period, reason)
     record = Deletion(period.name, period.ledger_id, report.size, (report.root or b"").hex(), export)
     if record != period.deletion:
         listed.append(record)
@@ -164,11 +164,11 @@ def delete_period(
     if archive is not None and period.deletion == record:
         archive.remove_prefixes(period, record, ledger, observer)
     if period.deletion != record or ledger.info().size != record.size:
-        return _kept(period, "it has changed since it was verified, so the next run verifies it again")
+        return _kept_step(period, "it has changed since it was verified, so the next run verifies it again")
     try:
         client.delete_ledger(period.name, ledger_id=period.ledger_id)
     except Conflict as error:
-        return _kept(period, str(error))
+        return _kept_step(period, str(error))
     return Step(period.name, "deleted", "" if export is None else f"exported as {export}")
 
 
@@ -213,7 +213,7 @@ def why_kept(
     return None
 
 
-def _kept(period: Period, reason: str) -> Step:
+def _kept_step(period: Period, reason: str) -> Step:
     return Step(
         period.name, "kept", reason + (", although its deletion is recorded" if period.deletion else "")
     )

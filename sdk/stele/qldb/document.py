@@ -232,12 +232,12 @@ def _is_form_of(plain: Any, whole: IonValue, depth: int) -> bool:
     `whole` comes from a document's `$ion` member, which any writer can fill with an invalid value.
     """
     try:
-        return _same(plain, split(whole, depth)[0], depth)
+        return _equals_shown(plain, split(whole, depth)[0], depth)
     except InvalidIon:
         return False
 
 
-def _same(plain: Any, shown: Any, depth: int) -> bool:
+def _equals_shown(plain: Any, shown: Any, depth: int) -> bool:
     """Whether the stored JSON value `plain` equals `shown`, the JSON form of an Ion value."""
     if type(plain) is Decimal:
         return bool(float(plain) == shown)
@@ -245,11 +245,11 @@ def _same(plain: Any, shown: Any, depth: int) -> bool:
         if depth == 1:
             shown.pop(ION, None)
         return plain.keys() == shown.keys() and all(
-            _same(each, shown[name], depth + 1) for name, each in plain.items()
+            _equals_shown(each, shown[name], depth + 1) for name, each in plain.items()
         )
     if type(plain) is list and type(shown) is list:
         return len(plain) == len(shown) and all(
-            _same(*each, depth + 1) for each in zip(plain, shown, strict=True)
+            _equals_shown(*each, depth + 1) for each in zip(plain, shown, strict=True)
         )
     return type(plain) is type(shown) and bool(plain == shown)
 

@@ -55,7 +55,7 @@ class Receiver:
         self._destination, self._rules, self._tls = destination, rules, tls
         self.metrics, self._bodies = Metrics(), Bodies()
         self._connections = Connections(self._respond, tls, connections_max, self.metrics)
-        self._turns = asyncio.Semaphore(limits.WRITING_REQUESTS_MAX)
+        self._slots = asyncio.Semaphore(limits.WRITING_REQUESTS_MAX)
         self._splitter = ThreadPoolExecutor(1)
         self._quiet_until_s: dict[HTTPStatus | str, float] = {}
         self.metrics.connections.set_function(lambda: len(self._connections))
@@ -108,10 +108,10 @@ class Receiver:
             body = await self._bodies.read(request, stack)
             try:
                 async with asyncio.timeout(limits.TURN_TIMEOUT_S):
-                    await self._turns.acquire()
+                    await self._slots.acquire()
             except TimeoutError:
                 raise TryLater("too many requests wait to be committed") from None
-            stack.callback(self._turns.release)
+            stack.callback(self._slots.release)
             writing = Writing(self._destination, token, self.metrics)
             try:
                 records = await self._split(body, request, encoding)

@@ -51,9 +51,9 @@ class Writes:
 
     def tables(self) -> list[TableChanges]:
         """The write counts of each table that was written in the reporting period, sorted by table id."""
-        return [self._of(each) for each in sorted({table for table, _ in self._counts})]
+        return [self._changes_of_table(each) for each in sorted({table for table, _ in self._counts})]
 
-    def _of(self, table_id: str) -> TableChanges:
+    def _changes_of_table(self, table_id: str) -> TableChanges:
         inserts, overwrites, deletes = (
             self._counts[table_id, kind] for kind in ("insert", "overwrite", "delete")
         )

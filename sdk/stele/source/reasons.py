@@ -82,10 +82,10 @@ def of_keys(text: str) -> Reason:
 def merged(*reasons: Reason | None) -> Reason | None:
     """Merge reasons to resynchronize a table, uniting their expected differences; None if there are none."""
     given = [each for each in reasons if each is not None]
-    return reduce(_both, given) if given else None
+    return reduce(_merged, given) if given else None
 
 
-def _both(first: Reason, second: Reason) -> Reason:
+def _merged(first: Reason, second: Reason) -> Reason:
     cause = min(first.cause, second.cause, key=CAUSES.index)
     texts = tuple(dict.fromkeys((*first.texts, *second.texts)))
     if len(texts) > _TEXTS_MAX:

@@ -39,7 +39,7 @@ _WAIT_MAX_S = 60.0
 """The longest backoff before a table that could not be read is retried."""
 
 _BLOCKER_NAMED_AFTER_S = 1.0
-_ROWS_PER_TURN = 1_000
+_ROWS_PER_SLICE = 1_000
 _LOOKUPS_MAX = 1_000
 _NAMED_KEYS_MAX = 10
 _NAME_TYPES = (24, 2202, 2203, 2204, 2205, 2206, 3734, 3769, 4089, 4096, 4191)
@@ -234,7 +234,7 @@ class Reconciler:
                     await blocks.send()
                     blocks.add(key, data)
                 counts[kind] += 1
-                if counts.total() % _ROWS_PER_TURN == 0:
+                if counts.total() % _ROWS_PER_SLICE == 0:
                     meter.update(counts.total())
                     await asyncio.sleep(0)
         await blocks.finish()

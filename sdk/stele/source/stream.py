@@ -37,7 +37,7 @@ IDLE_INTERVAL_MIN_S applies instead once the WAL has grown by IDLE_WAL_BYTES, or
 changes of a table that it no longer follows: a comparison waits for a position beyond all streamed changes.
 """
 
-_MESSAGES_PER_TURN = 200
+_MESSAGES_PER_SLICE = 200
 _BUSY_WAIT_S = 0.005
 _END_WAIT_S = 0.05
 _NAMED_TABLES_MAX = 8
@@ -120,7 +120,7 @@ class Stream:
                     self._hold(message)
                 elif message is not None:
                     await self._take(message)
-                if (count := count + 1) % _MESSAGES_PER_TURN == 0:
+                if (count := count + 1) % _MESSAGES_PER_SLICE == 0:
                     await asyncio.sleep(0)
                     recorder.send()
             elif data is not None:

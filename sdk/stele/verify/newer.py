@@ -93,7 +93,7 @@ def refuse_newer_block(block: OpaqueBlock, path: str, checkpoint: Checkpoint) ->
     block.hash()
     _refuse_newer_header(block.header, block.info, path, checkpoint)
     for each in block.revisions:
-        _known(each.leaf, shape.Leaf)
+        _in_known_form(each.leaf, shape.Leaf)
 
 
 def refuse_newer_proof(proof: OpaqueProof, checkpoint: Checkpoint, ledger_id: str) -> None:
@@ -117,7 +117,7 @@ def refuse_newer_proof(proof: OpaqueProof, checkpoint: Checkpoint, ledger_id: st
             row = evidence.state_row(subject.table, subject.key, entry.state)
             is_proved = row is not None and row.leaf_hash == hashed
         if is_proved:
-            _known(leaf, shape.Leaf)
+            _in_known_form(leaf, shape.Leaf)
 
 
 def _revisions(proof: OpaqueProof) -> Iterator[tuple[_Part, _Part, Record]]:
@@ -134,11 +134,11 @@ def _refuse_newer_header(
     verify_inclusion(leaf_hash(_canonical(header)), seq, checkpoint.size, nodes, checkpoint.root)
     if info is not None:
         _expect(header, "info", sha256(_canonical(info)).digest())
-        _known(info, shape.Information)
-    return _known(header, shape.Header)
+        _in_known_form(info, shape.Information)
+    return _in_known_form(header, shape.Header)
 
 
-def _known(proved: Record, kind: type[shape.Shape]) -> shape.Shape:
+def _in_known_form(proved: Record, kind: type[shape.Shape]) -> shape.Shape:
     try:
         return shape.convert(proved, kind, kind.__name__.lower())
     except UnknownForm as error:

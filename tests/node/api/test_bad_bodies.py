@@ -196,7 +196,7 @@ async def test_others_are_served_between_two_large_bodies() -> None:
     events: list[str] = []
 
     async def parse() -> None:
-        await bodies.turn()
+        await bodies.slice()
         events.append("a large body")
 
     async def serve() -> None:

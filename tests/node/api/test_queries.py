@@ -235,7 +235,7 @@ def test_a_stream_outlasts_the_timeout_while_it_is_read_until_its_time_is_over(n
 
 
 def test_slow_readers_make_way_for_others(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in ("QUERY_TIMEOUT_S", "QUERY_TURN_TIMEOUT_S"):
+    for name in ("QUERY_TIMEOUT_S", "QUERY_SLOT_TIMEOUT_S"):
         monkeypatch.setattr(limits, name, 300.0)
     monkeypatch.setattr(query_workers, "QUERY_LONG_S", 300.0)
     monkeypatch.setattr(query_workers, "QUERY_READER_WAIT_S", 0.3)

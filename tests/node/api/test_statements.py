@@ -484,7 +484,7 @@ def test_a_statement_gives_up_when_others_never_stop(
     rows(node, "CREATE TABLE busy")
     rows(node, "INSERT INTO busy VALUE {'n': 0} AT 'b'")
     monkeypatch.setattr(limits, "STATEMENT_RUNS_MAX", 1)
-    monkeypatch.setattr(limits, "QUERY_TURN_TIMEOUT_S", 300.0)
+    monkeypatch.setattr(limits, "QUERY_SLOT_TIMEOUT_S", 300.0)
     with ThreadPoolExecutor(8) as clients:
         answers = list(clients.map(lambda _: ask(node, "UPDATE busy SET n = n + 1"), range(64)))
     refused = [answer for answer in answers if answer.status != 200]

@@ -11,15 +11,15 @@ from consensus.errors import NotLeader, OutcomeUnknown, TooManyProposals
 from node import limits
 from node.ledger import committer as committing
 from node.ledger import committer as ledger_committer
+from node.ledger.chains import CURRENT_LINK, Link
 from node.ledger.committer import (
     CommandTooLarge,
     Committer,
     CommitUnknown,
     Overloaded,
+    PredecessorFailed,
     ShuttingDown,
-    StreamInterrupted,
 )
-from node.ledger.series import CURRENT_LINK, Link
 from storage.commands import DropLedger, Operation, Transact, decode_group
 from storage.outcomes import LedgerChanged
 
@@ -313,7 +313,7 @@ async def test_a_stall_fails_all_of_a_stream_and_what_follows() -> None:
     second = await committer.submit_patiently(command("line 1"), after=first)
     results = await asyncio.gather(first, second, return_exceptions=True)
     assert [type(result) for result in results] == [CommitUnknown, Overloaded]
-    with pytest.raises(StreamInterrupted):
+    with pytest.raises(PredecessorFailed):
         await committer.submit_patiently(command("line 2"), after=second)
 
 
@@ -468,7 +468,7 @@ async def test_a_series_ends_with_a_write_that_expires() -> None:
         await expiring
     proposer.answer(0)
     for later in (queued, asyncio.create_task(submit_linked(committer, Link(second), large(3)))):
-        with pytest.raises(StreamInterrupted):
+        with pytest.raises(PredecessorFailed):
             await later
     assert len(proposer.proposed) == 1
 

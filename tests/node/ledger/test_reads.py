@@ -18,7 +18,7 @@ async def test_much_goes_in_between_two_long_pieces_of_work() -> None:
 
     async def read_page() -> None:
         nonlocal pieces
-        async with reads.turn():
+        async with reads.slice():
             pieces += 1
             time.sleep(0.02)  # noqa: ASYNC251 - as a page does that is read from the disk
 

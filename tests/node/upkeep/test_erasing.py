@@ -32,7 +32,7 @@ async def test_expired_contents_wait_for_a_later_pass_and_a_request_does_not(tmp
         log,
         Mock(),
         Mock(now_us=lambda: 1),
-        Mock(turn=nullcontext),
+        Mock(permit=nullcontext),
         PauseFile(tmp_path, pause_s),
     )
     running = asyncio.create_task(task.run(lambda: asyncio.sleep(0)))
@@ -90,7 +90,7 @@ async def test_a_pass_runs_in_its_turn_and_neither_waiting_nor_failing_is_a_paus
         log,
         Mock(),
         Mock(now_us=lambda: 1),
-        Mock(turn=turn),
+        Mock(permit=turn),
         PauseFile(tmp_path, 3600),
     )
     running = asyncio.create_task(task.run(lambda: asyncio.sleep(0)))

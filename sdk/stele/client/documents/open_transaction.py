@@ -190,7 +190,7 @@ class Transaction:
 
         It gets the writes' signatures and the statement's inputs, and succeeds only if the writes are equal.
         """
-        self._turn = asyncio.Lock()
+        self._calling = asyncio.Lock()
         """Serializes writes and statements, because a signed statement takes many requests."""
         self._ledger_path = ledger_path
         self._typed = typed
@@ -347,7 +347,7 @@ class Transaction:
         """Write a document."""
         with _Call(self.state, writes=True, key=key):
             body = encode_json(data, "data")  # The caller may change `data` during the wait.
-            async with self._turn:
+            async with self._calling:
                 await self._put(table, key_text(key), data, body)
 
     async def _put(self, table: str, key: str, data: Json, body: bytes) -> None:
@@ -457,7 +457,7 @@ class Transaction:
                 raise unsignable()
             suffix, body = document_path("", table, key), change_body(add, set, remove)
             self.reads.documents.setdefault((table, key), True)
-            async with self._turn:
+            async with self._calling:
                 await self._flush((table, key), writes=True)
                 async with self._sending:
                     return await self._step("PATCH", suffix, body, partial(_document, typed=self._typed))
@@ -465,7 +465,7 @@ class Transaction:
     async def delete(self, table: str, key: Key) -> None:
         """Delete a document. Raises NotFound when it does not exist."""
         with _Call(self.state, writes=True, key=key):
-            async with self._turn:
+            async with self._calling:
                 await self._delete(table, key_text(key))
 
     async def _delete(self, table: str, key: str) -> None:
@@ -523,7 +523,7 @@ class Transaction:
         with _Call(self.state, writes=writes):
             warn_of_wrapped_parameter(statement, parameters)
             parameters = detached(parameters)
-            async with self._turn:
+            async with self._calling:
                 if self._sign is not None and writes and first_word(statement) not in DEFINING:
                     return await self._change(statement, parameters)
                 return await self._query(statement, parameters)
@@ -671,7 +671,7 @@ class Transaction:
         try:
             await state.close()
             state.check_committable()
-            async with self._turn:
+            async with self._calling:
                 await self._commit()
         finally:
             state.reopen()

@@ -90,14 +90,18 @@ class Contexts:
         ]
         for leaf in staying:
             if rule := await self._survey.keeping(leaf["table"], leaf["key"], at):
-                return _kept(context, f"block {seq} wrote contents of {leaf['table']} that a {rule} keeps")
+                return _as_shared(
+                    context, f"block {seq} wrote contents of {leaf['table']} that a {rule} keeps"
+                )
         contents = sum(is_content(leaf["table"], leaf["key"], leaf["op"]) for leaf in staying)
         # A repeated erasure has its first reason, which may state that no contents stay.
         if contents and (not even_shared or context.reason == CONTEXT_REASON):
-            return _kept(context, f"block {seq} also wrote {counted(contents, 'revision')} that will stay")
+            return _as_shared(
+                context, f"block {seq} also wrote {counted(contents, 'revision')} that will stay"
+            )
         return context
 
 
-def _kept(context: PlannedDocument, why: str) -> PlannedDocument:
+def _as_shared(context: PlannedDocument, why: str) -> PlannedDocument:
     # Not "hold": a list proves only holds that cover the key of the kept document.
     return replace(context, parts=(), approval=None, kept=context.versions, kept_by="shared", why=why)

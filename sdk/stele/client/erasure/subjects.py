@@ -377,7 +377,9 @@ class Subjects:
 
         gone = [each for revisions in survey.stored.values() for each in revisions if each.erased is not None]
         erasures |= {each.erased for each in gone if each.erased is not None}
-        result = await self._lists.listed(erasures, written | {each.seq for each in gone}, _kept(documents))
+        result = await self._lists.listed(
+            erasures, written | {each.seq for each in gone}, _remaining_versions(documents)
+        )
         _check_accounted(plan, result)
         if result.missed:
             observer.warn(
@@ -536,7 +538,7 @@ def _denied(documents: Iterable[PlannedDocument], survey: Survey) -> str | None:
     return f"you lack the role eraser on {', '.join(tables)}" if tables else None
 
 
-def _kept(documents: Iterable[PlannedDocument]) -> list[Kept]:
+def _remaining_versions(documents: Iterable[PlannedDocument]) -> list[Kept]:
     """The versions that remain after the erasures, each with the reason."""
     kept = []
     for each in documents:

@@ -196,7 +196,7 @@ class ProvedReads:
                 proof, guard.verifier, asked.table, asked.key, version=asked.version, moment=asked.moment
             ),
         )
-        _check_said(error, asked, found_in(proven), note)
+        _check_absence_reason(error, asked, found_in(proven), note)
         error.read_seq = _proved_seq(proven, asked)
         await self.admit_covering(guard, note, proven.checkpoint, floor)
         return _Table.of(proven)
@@ -348,7 +348,9 @@ class ProvedReads:
         table, facts, checkpoint = self._page(guard, proof, asked, None, None)
         if facts:
             raise VerificationFailed(f"the server hides the history of {asked}", seen=note_of(proof))
-        _check_said(error, asked, "table-unknown" if table.id is None else "not-found", note_of(proof))
+        _check_absence_reason(
+            error, asked, "table-unknown" if table.id is None else "not-found", note_of(proof)
+        )
         error.read_seq = checkpoint.size - 1
         await self.admit_covering(guard, note_of(proof), checkpoint, floor)
 
@@ -486,7 +488,7 @@ def check_shown(facts: Iterable[Fact]) -> None:
             raise Incomplete(f"the content of version {fact.version} is withheld")
 
 
-def _check_said(error: NotFound, asked: Question, found: Found, note: str) -> None:
+def _check_absence_reason(error: NotFound, asked: Question, found: Found, note: str) -> None:
     """Check that the reason given for a missing document is the proved one."""
     slug = error.slug
     # A dropped table shows its versions, so one that never existed is not hidden by it.

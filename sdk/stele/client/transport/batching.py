@@ -231,7 +231,7 @@ class Queue:
         writes: list[QueuedWrite] = []
         size_bytes = 0
         for first in held:
-            for write in self._series(first):
+            for write in self._chain_from(first):
                 writes.append(write)
                 size_bytes += len(write.encoded)
                 if len(writes) == WRITES_PER_REQUEST_MAX or size_bytes >= BATCH_SIZE_BYTES_MAX:
@@ -241,7 +241,7 @@ class Queue:
         if writes:
             yield writes
 
-    def _series(self, first: QueuedWrite) -> Iterator[QueuedWrite]:
+    def _chain_from(self, first: QueuedWrite) -> Iterator[QueuedWrite]:
         """Yield `first` and the queued writes that must follow it, to be sent in one batch in that order.
 
         A write is dequeued only if all writes that it depends on have been yielded.

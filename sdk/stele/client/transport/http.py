@@ -472,7 +472,7 @@ class Transport:
         The retry of a write with an unknown outcome gets the next free slot.
         """
         if call.turn is not None and call.turn.blockers:
-            if (answer := await self._in_series(call, request, call.turn)) is not None:
+            if (answer := await self._in_chain(call, request, call.turn)) is not None:
                 return call.answered(answer)
             await call.turn.ready()
         self._watched()
@@ -483,14 +483,14 @@ class Transport:
         try:
             await self.refresh()
             with call:
-                answer = await self._once(call, request)
+                answer = await self._attempt_once(call, request)
         except BaseException as error:
             window.leave(turn, error)
             raise
         window.leave(turn, None)
         return call.answered(answer)
 
-    async def _in_series(self, call: _Call, request: Request, turn: Turn) -> Answer | None:
+    async def _in_chain(self, call: _Call, request: Request, turn: Turn) -> Answer | None:
         """Try to send a write in one batch with the earlier writes to its documents.
 
         Returns the response, or None if the write must be sent separately.
@@ -506,7 +506,7 @@ class Transport:
             call.has_begun |= call.uncertain
             queue.withdraw(turn)
 
-    async def _once(self, call: _Call, request: Request) -> Answer:
+    async def _attempt_once(self, call: _Call, request: Request) -> Answer:
         async with asyncio.timeout(request.attempt_timeout_s):
             authorization = await self._authorization()
             queue = self._queue(request, authorization)

@@ -50,7 +50,7 @@ class Catalogue:
 
     def __init__(self, timeout_s: float = QUERY_TIMEOUT_S) -> None:
         self._timeout_s = timeout_s
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._worker: asyncio.subprocess.Process | None = None
 
     async def describe(
@@ -75,13 +75,13 @@ class Catalogue:
         if len(request.statement) > STATEMENT_LENGTH_MAX:
             raise CatalogueError("54000", f"a catalogue query has at most {STATEMENT_LENGTH_MAX} characters")
         try:
-            await asyncio.wait_for(self._turn.acquire(), WAIT_TIMEOUT_S)
+            await asyncio.wait_for(self._lock.acquire(), WAIT_TIMEOUT_S)
         except TimeoutError:
             raise CatalogueError("53000", "too many catalogue queries are waiting; try again") from None
         try:
             reply = msgspec.json.decode(await self._exchange(msgspec.json.encode(request)), type=Reply)
         finally:
-            self._turn.release()
+            self._lock.release()
         if reply.answer is None:
             raise CatalogueError(reply.sqlstate, reply.message, is_unparsable=reply.is_unparsable)
         return reply.answer

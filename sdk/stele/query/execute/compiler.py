@@ -384,7 +384,7 @@ class Compiler:
         compile_ = self._term if overloads.is_arithmetic(node) else self.operand
         operands = [compile_(each, scope) for each in node.operands]
         if not overloads.is_arithmetic(node):
-            operands = [_once(*each) for each in zip(operands, node.operands, strict=True)]
+            operands = [_once_per_run(*each) for each in zip(operands, node.operands, strict=True)]
         if len(operands) == 1:
             return self.located(converted(operands[0], overloads.unary(self.binder, node)), node, scope)
         if node.operator == "BETWEEN":
@@ -709,7 +709,7 @@ class Compiler:
         return self._slot(slot)
 
 
-def _once(evaluate: Evaluate, node: Node) -> Evaluate:
+def _once_per_run(evaluate: Evaluate, node: Node) -> Evaluate:
     """Evaluate an operand such as `DATE '2026-12-30' - INTERVAL '90 days'` once per run."""
     if not isinstance(node, (Call, Cast, Operation, AsTime, Coerced)) or not _is_constant(node):
         return evaluate

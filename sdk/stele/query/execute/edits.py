@@ -144,7 +144,7 @@ class Editor:
 
             # Remove the last elements of an array first, so that the indexes of the others remain valid.
             for places, node in sorted(found, key=place_in_arrays, reverse=True):
-                path, target = self._found(document, places, row)
+                path, target = self._follow_path(document, places, row)
                 document = self._changed(document, places, row, node, None)
                 if path and type(path[-1]) is int and target is not MISSING:
                     document = moved(document, path, -1)
@@ -163,7 +163,7 @@ class Editor:
             def put(document: Value, row: Row) -> Value:
                 check(row)
                 given = None if place is None else place(row)
-                path, target = self._found(document, places, row)
+                path, target = self._follow_path(document, places, row)
                 document = self._changed(
                     document, places, row, node, lambda holder: self._put(holder, value(row), given, node)
                 )
@@ -328,7 +328,7 @@ class Editor:
             )
         raise self._failed(f"{kind_of(holder)} has nothing at {at!r}: set the whole value first", step)
 
-    def _found(
+    def _follow_path(
         self, document: Value, places: list[tuple[_Place, Node]], row: Row
     ) -> tuple[list[str | int], Value]:
         """Follow a compiled path. Returns (its field names and array indexes, the value there or MISSING).

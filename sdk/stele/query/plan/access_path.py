@@ -222,7 +222,7 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
         beginnings: list[tuple[Value, ...]] = [()]
         others: list[Range] = []
         for term, held in zip(equal, fields, strict=False):
-            matches = _known(term.values, row, held)
+            matches = _lookup_values(term.values, row, held)
             if matches is None:
                 return [*others, *map(Range, beginnings)]
             values, around_values = matches
@@ -238,7 +238,7 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
             beginnings = [(*each, value) for each in beginnings for _, value in distinct]
         within = [ranges.ANY]
         for term in spans:
-            found = _known(term.spans, row, fields[len(equal)])
+            found = _lookup_values(term.spans, row, fields[len(equal)])
             if found is not None:
                 within = ranges.intersection(within, found)
         return [*others, *[Range(each, span) for each in beginnings for span in within]]
@@ -246,7 +246,7 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
     return find
 
 
-def _known(find: Callable[[Row, IndexField], _T] | None, row: Row, held: IndexField) -> _T | None:
+def _lookup_values(find: Callable[[Row, IndexField], _T] | None, row: Row, held: IndexField) -> _T | None:
     """Compute a condition's lookup values or ranges; None if that fails or needs a table joined later.
 
     After None, the condition only filters the documents that the other conditions find.

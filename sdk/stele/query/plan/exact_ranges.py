@@ -246,7 +246,7 @@ class IndexMatch:
         if not is_known(value):
             return Keys()
         takes_texts = self._compiler.dialect.stores_as_texts
-        held, excess = _held(field, value, takes_texts=takes_texts)
+        held, excess = _nearest_key_value(field, value, takes_texts=takes_texts)
         orders_texts = type(held) is str and operator not in ("=", "<>") and takes_texts
         if orders_texts and ("0" <= held < ":" or is_number_text(held)):
             raise Inexact  # Time strings compare by instant, and numeric strings cause a warning.
@@ -295,7 +295,7 @@ def _composite(tests: Sequence[Predicate], keys: dict[Predicate, Keys]) -> list[
     return [*spans, *[Range(start, end_of(start)) for start in starts]]
 
 
-def _held(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]:
+def _nearest_key_value(field: Field, value: Value, *, takes_texts: bool) -> tuple[Value, int]:
     """Convert `value` to the nearest index key value. Also return the sign of `nearest - value`.
 
     Raises Inexact if the value does not fit the field's type.

@@ -55,7 +55,7 @@ def disjoint(wanted: Sequence[encoding.Range]) -> list[encoding.Range]:
 
 def _entries(wanted: Range, declared: Sequence[Declared], size_bytes_max: int) -> encoding.Range:
     """Encode one value range. Bounds are cut to `size_bytes_max`, which no entry exceeds."""
-    start = encoding.encode([*map(_held, wanted.equal, declared)])
+    start = encoding.encode([*map(_encodable, wanted.equal, declared)])
     next_field = declared[len(wanted.equal)] if len(wanted.equal) < len(declared) else ""
     low, high = (_entry(start, each, next_field) for each in wanted.span)
     if len(high) > size_bytes_max:
@@ -63,7 +63,7 @@ def _entries(wanted: Range, declared: Sequence[Declared], size_bytes_max: int) -
     return encoding.Range(low[:size_bytes_max], high)
 
 
-def _held(value: Value, declared: Declared) -> Value:
+def _encodable(value: Value, declared: Declared) -> Value:
     """Convert a query value to the type that the index key encoder takes."""
     if is_number(value) or isinstance(value, Decimal):
         return Decimal(digits_of(value)) if declared == "number" else float(value)
@@ -79,11 +79,11 @@ def _entry(start: bytes, bound: Bound, declared: Declared) -> bytes:
         code = next((code for other, code in _CODES if other >= kind), None)
         return encoding.end_of(start) if code is None else start + code
     entry = start + encoding.encode(
-        [encoding.Instant(value[0]) if kind == TIME else _held(value[0], declared)]
+        [encoding.Instant(value[0]) if kind == TIME else _encodable(value[0], declared)]
     )
     return entry if len(value) == 1 else encoding.end_of(entry)
 
 
 _FIRST: tuple[Value, ...] = (False, 0, Timestamp(1), "", [], {}, None)
-_CODES = [(order_key(value)[0], encoding.encode([_held(value, "")])[:1]) for value in _FIRST]
+_CODES = [(order_key(value)[0], encoding.encode([_encodable(value, "")])[:1]) for value in _FIRST]
 """The first byte of index entries of each type, in order."""

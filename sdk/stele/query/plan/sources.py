@@ -165,7 +165,7 @@ class SourcePlanner:
                 node = self._from_working_table(node, scope)
             inner = bound(node, scope)
             conditions = tuple([Condition(each, inner) for each in where])
-            found = self._found(node, scope, inner, Wishes(conditions, order, may_stop))
+            found = self._plan_source(node, scope, inner, Wishes(conditions, order, may_stop))
             return self._counted(found, node), inner
         places = self._order(chain, scope, where, order, may_stop=may_stop)
         inner = chain.scope(places, scope)
@@ -178,7 +178,7 @@ class SourcePlanner:
             first=first,
         )
         joined = chain.joined(places)
-        found = self._counted(self._found(joined, scope, inner, wishes), joined)
+        found = self._counted(self._plan_source(joined, scope, inner, wishes), joined)
         if not on:
             return found, inner
         # In a write, an error in ON is ignored for rows that WHERE excludes.
@@ -254,7 +254,7 @@ class SourcePlanner:
         is_needed = self.dialect.counts_reads and isinstance(node, Source)
         return found._replace(rows=_counting(found.rows)) if is_needed else found
 
-    def _found(self, node: Source | Join, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+    def _plan_source(self, node: Source | Join, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
         """Plan how to read a FROM item or join. `inner` is the scope with all variables of the FROM."""
         if isinstance(node, Join):
             return self._join(node, scope, inner, wishes)
@@ -509,11 +509,13 @@ class SourcePlanner:
             "full": ((), ()),
         }[node.kind]
         keeps_order = node.kind in ("inner", "left")
-        lefts = self._found(
+        lefts = self._plan_source(
             node.left, scope, inner, wishes._replace(where=of_left) if keeps_order else Wishes(of_left)
         )
         lefts = self._counted(lefts, node.left)
-        rights = self._found(node.right, left.for_sibling(), inner, Wishes(of_right, is_for_all=lefts.is_all))
+        rights = self._plan_source(
+            node.right, left.for_sibling(), inner, Wishes(of_right, is_for_all=lefts.is_all)
+        )
         if node.kind in ("right", "full") and max(rights.slots, default=0) >= scope.width:
             raise self.binder.wrong(
                 f"the right side of a {node.kind} join cannot depend on its left side", node

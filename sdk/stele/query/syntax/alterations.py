@@ -97,12 +97,12 @@ def applied(declaration: Declaration | None, actions: Iterable[Action], place: P
     added: list[Constraint] = []
     for action in actions:
         match action:
-            case AddField() if action.is_optional and _found(root, action.path) is not None:
+            case AddField() if action.is_optional and _field_at_path(root, action.path) is not None:
                 pass
             case AddField():
                 root = _with_field(root, action)
                 added += action.constraints
-            case ChangeField() if _found(root, action.path) is not None:
+            case ChangeField() if _field_at_path(root, action.path) is not None:
                 root = _changed(root, action.path, action.change) or root
             case ChangeField(is_optional=False):
                 raise action.place.invalid(
@@ -148,7 +148,7 @@ def action_warnings(table: str, action: Action, before: Declaration, after: Decl
     """Warn if IF NOT EXISTS skipped a differing field, or a type change dropped rules."""
     if not isinstance(action, AddField | ChangeField):
         return []
-    old, new = (_found(Field("OBJECT", fields=each.fields), action.path) for each in (before, after))
+    old, new = (_field_at_path(Field("OBJECT", fields=each.fields), action.path) for each in (before, after))
     if old is None or new is None:
         return []
     if isinstance(action, AddField) and action.is_optional:
@@ -164,7 +164,7 @@ def action_warnings(table: str, action: Action, before: Declaration, after: Decl
     return []
 
 
-def _found(field: Field | None, path: FieldPath) -> Field | None:
+def _field_at_path(field: Field | None, path: FieldPath) -> Field | None:
     for step in path:
         if field is not None:
             field = field.items if step is None else field_called(field.fields, step)
@@ -175,7 +175,7 @@ def _changed(field: Field, path: FieldPath, change: Callable[[Field], Field | No
     """Copy `field`, applying `change` to the nested field at `path`, which must exist."""
     if not path:
         return change(field)
-    old = _found(field, path[:1])
+    old = _field_at_path(field, path[:1])
     new = None if old is None else _changed(old, path[1:], change)
     if path[0] is None:
         return replace(field, items=new)
@@ -184,11 +184,11 @@ def _changed(field: Field, path: FieldPath, change: Callable[[Field], Field | No
 
 def _with_field(root: Field, action: AddField) -> Field:
     outer, name = action.path[:-1], action.path[-1]
-    parent = _found(root, outer)
+    parent = _field_at_path(root, outer)
     kind = "ARRAY" if name is None else "OBJECT"
     if parent is None or parent.type != kind:
         raise action.place.invalid(f"field {path_text(outer)} is not declared as an {kind}")
-    if _found(root, action.path) is not None:
+    if _field_at_path(root, action.path) is not None:
         detail = f"field {path_text(action.path)} is declared twice; ALTER TABLE … ALTER changes a field"
         raise action.place.invalid(detail)
     if name is None:
@@ -200,7 +200,7 @@ def _with_field(root: Field, action: AddField) -> Field:
 
 def _exact(root: Field, path: FieldPath, place: Place) -> tuple[str, ...]:
     """Resolve a path to its names as declared. Raises QueryInvalid if it is undeclared."""
-    passed = [_found(root, path[: end + 1]) for end in range(len(path))]
+    passed = [_field_at_path(root, path[: end + 1]) for end in range(len(path))]
     if passed[-1] is None:
         raise place.invalid(f"field {path_text(path)} is not declared")
     return tuple([each.name for each in passed if each is not None and each.name])

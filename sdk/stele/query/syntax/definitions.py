@@ -63,30 +63,30 @@ _AMOUNT = f"write DECIMAL({PRECISION_MAX}, 2) for up to {PRECISION_MAX} digits, 
 _GENERATED = "INSERT generates a key for each document, and no other values"
 
 
-def _each(names: str, instead: str) -> dict[str, str]:
+def _same_advice(names: str, instead: str) -> dict[str, str]:
     return dict.fromkeys(words(names), instead)
 
 
 _INSTEAD_OF_TYPE = {
-    **_each("CHAR CHARACTER NCHAR NVARCHAR VARCHAR2", _LIMITED_TEXT),
-    **_each(
+    **_same_advice("CHAR CHARACTER NCHAR NVARCHAR VARCHAR2", _LIMITED_TEXT),
+    **_same_advice(
         "TINYINT SMALLINT INT2 INTEGER2 INT4 INTEGER4",
         "write INT, and for a range CHECK (name BETWEEN -32768 AND 32767)",
     ),
-    **_each("SERIAL BIGSERIAL", f"write INT; {_GENERATED}"),
-    **_each("MONEY NUMBER", _AMOUNT),
-    **_each("DATETIME TIMESTAMPTZ", "write TIMESTAMP"),
-    **_each("TIME UUID SYMBOL CLOB BLOB BYTEA", "write STRING"),
-    **_each("ENUM", "write STRING CHECK (name IN ('a', 'b'))"),
-    **_each("BAG SEXP", "write ARRAY"),
-    **_each("ANY JSON JSONB", "write OBJECT or ARRAY, or leave the field undeclared"),
+    **_same_advice("SERIAL BIGSERIAL", f"write INT; {_GENERATED}"),
+    **_same_advice("MONEY NUMBER", _AMOUNT),
+    **_same_advice("DATETIME TIMESTAMPTZ", "write TIMESTAMP"),
+    **_same_advice("TIME UUID SYMBOL CLOB BLOB BYTEA", "write STRING"),
+    **_same_advice("ENUM", "write STRING CHECK (name IN ('a', 'b'))"),
+    **_same_advice("BAG SEXP", "write ARRAY"),
+    **_same_advice("ANY JSON JSONB", "write OBJECT or ARRAY, or leave the field undeclared"),
 }
 _INSTEAD_OF_CONSTRAINT = {
     "UNIQUE": "UNIQUE is not part of a declaration: write CREATE UNIQUE INDEX ON t (field)",
-    **_each("KEY INDEX", "an index is not part of a declaration: write CREATE INDEX ON t (field)"),
+    **_same_advice("KEY INDEX", "an index is not part of a declaration: write CREATE INDEX ON t (field)"),
     "DEFAULT": "there is no DEFAULT: write the value in each document, or read COALESCE(field, value). "
     "PostgreSQL's dialect has defaults (\\dialect postgres)",
-    **_each(
+    **_same_advice(
         "GENERATED AUTO_INCREMENT AUTOINCREMENT IDENTITY",
         f"{_GENERATED}: write them in each document. PostgreSQL's dialect has SERIAL (\\dialect postgres)",
     ),

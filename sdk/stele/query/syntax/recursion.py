@@ -43,25 +43,27 @@ class Recursion:
         if not self._references(query):
             return self._named(query, names)
         if not isinstance(query, SetOperation) or query.operator != "union" or query.is_bag:
-            raise self._wrong("must have the form SELECT … UNION [ALL] SELECT …", query)
+            raise self._invalid("must have the form SELECT … UNION [ALL] SELECT …", query)
         if self._references(query.left):
-            raise self._wrong("can name itself only after its last UNION", query.left)
+            raise self._invalid("can name itself only after its last UNION", query.left)
         if query.order or query.limit or query.offset:
-            raise self._wrong("takes no ORDER BY, LIMIT or OFFSET: put them in the query that uses it", query)
+            raise self._invalid(
+                "takes no ORDER BY, LIMIT or OFFSET: put them in the query that uses it", query
+            )
         if self._references(query.right) > 1:
-            raise self._wrong("can name itself only once", query.right)
+            raise self._invalid("can name itself only once", query.right)
         self._check(query.right)
         first, step = self._named(query.left, names), query.right
         columns = _columns(first) or names
         if columns and (own := _columns(step)):
             if len(own) != len(columns):
-                raise self._wrong(f"has {len(columns)} columns before UNION, and {len(own)} after it", step)
+                raise self._invalid(f"has {len(columns)} columns before UNION, and {len(own)} after it", step)
             step = self._named(step, columns)
         elif names:
-            raise self._wrong("names its columns: select one for each, without *", step)
+            raise self._invalid("names its columns: select one for each, without *", step)
         return replace(query, left=first, right=step, recursion=self.working_table.recursion)
 
-    def _wrong(self, detail: str, node: Node) -> QueryInvalid:
+    def _invalid(self, detail: str, node: Node) -> QueryInvalid:
         return QueryInvalid(f"the recursive query {self._name.text} {detail}", self._text, node.at)
 
     def _references(self, node: object) -> int:
@@ -78,21 +80,23 @@ class Recursion:
                 inner = node.source
                 is_own = self.working_table in outermost(inner, (WorkingTable, Select, SetOperation))
                 if is_own and any(own_parts((node.columns, node.having, node.order), Aggregate)):
-                    raise self._wrong("cannot aggregate its own rows: do so in the query that uses it", node)
+                    raise self._invalid(
+                        "cannot aggregate its own rows: do so in the query that uses it", node
+                    )
             case Join() | SetOperation():
                 is_left = bool(self._references(node.left))
                 inner = node.left if is_left else node.right
                 if isinstance(node, Join):
                     if node.kind not in ("inner", "left" if is_left else "right") and self._references(inner):
-                        raise self._wrong("cannot name itself on the optional side of an outer join", node)
+                        raise self._invalid("cannot name itself on the optional side of an outer join", node)
                 elif node.operator != "union" and (
                     node.keep_all or (node.operator == "except" and not is_left)
                 ):
-                    raise self._wrong(f"cannot name itself within {node.operator.upper()}", node)
+                    raise self._invalid(f"cannot name itself within {node.operator.upper()}", node)
             case _:
                 inner = None
         if node is not None and not self._references(inner):
-            raise self._wrong("cannot name itself in a subquery of an expression: write a join", node)
+            raise self._invalid("cannot name itself in a subquery of an expression: write a join", node)
         self._check(inner)
 
     def _named(self, query: Node, names: tuple[Name, ...]) -> Node:

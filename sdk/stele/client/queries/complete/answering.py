@@ -253,7 +253,9 @@ class Answering:
         if len(trial.keys) > KEYS_MAX:
             raise NotProvable(f"{CANNOT}: it reads more than {KEYS_MAX} documents by key", code="too-large")
         statement, self._held_size_bytes = trial.statement, {}
-        found = await _together([self._read(statement, each, partial(self._held, each)) for each in wanted])
+        found = await _together(
+            [self._read(statement, each, partial(self._buffer_ranges, each)) for each in wanted]
+        )
         self.parts, self.proofs = [part for part, _ in found], [proof for _, proof in found]
         keys, payloads = [*trial.keys], []
         for begin in range(0, len(keys), PROOFS_AT_ONCE):
@@ -298,7 +300,7 @@ class Answering:
                 self._unusable.add((wanted.table, wanted.index_name))
             raise _Outdated from error
 
-    async def _held(self, wanted: Wanted, proof: ProvedRanges) -> tuple[Part, ProvedRanges]:
+    async def _buffer_ranges(self, wanted: Wanted, proof: ProvedRanges) -> tuple[Part, ProvedRanges]:
         size_bytes_max = RECEIPT_SIZE_BYTES_MAX if self._for_receipt else HELD_SIZE_BYTES_MAX
         sizes = self._held_size_bytes
         sizes[wanted] = 0

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.upkeep import erasure_turns
-from node.upkeep.erasure_turns import ErasureTurns
+from node.upkeep import erasure_permits
+from node.upkeep.erasure_permits import ErasurePermits
 
 pytestmark = pytest.mark.virtual_time
 
@@ -28,7 +28,7 @@ class Voters(dict):
             peers_with=lambda revision: self.ids - {node_id},
             notify=partial(self.send, node_id),
         )
-        self[node_id] = ErasureTurns(node_id, replica)
+        self[node_id] = ErasurePermits(node_id, replica)
 
     def send(self, source, target, body):
         if target in self and random.random() >= self.loss:
@@ -36,7 +36,7 @@ class Voters(dict):
 
     async def rewrite(self, node_id, *seconds):
         for each in seconds:
-            async with self[node_id].turn():
+            async with self[node_id].permit():
                 self.rewriting.add(node_id)
                 self.most = max(self.most, len(self.rewriting))
                 await asyncio.sleep(each)
@@ -75,11 +75,11 @@ async def test_a_restarted_voter_does_not_share_the_turn_of_a_waiting_one():
 
 
 async def test_neither_a_silent_voter_nor_a_hanging_pass_blocks_an_erasure(monkeypatch):
-    monkeypatch.setattr(erasure_turns, "WAIT_S_MAX", 60)
+    monkeypatch.setattr(erasure_permits, "WAIT_S_MAX", 60)
     voters = Voters(3)
     del voters["n2"]
     hanging = asyncio.create_task(voters.rewrite("n0", 1_000))
-    await asyncio.sleep(erasure_turns.SILENCE_S_MAX + 1)
+    await asyncio.sleep(erasure_permits.SILENCE_S_MAX + 1)
     assert voters.rewriting == {"n0"}
     await asyncio.wait_for(voters.rewrite("n1", 0), 61)
     hanging.cancel()

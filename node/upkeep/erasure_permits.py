@@ -15,7 +15,7 @@ from contextlib import asynccontextmanager, suppress
 import structlog
 
 from consensus.replica import Replica
-from node.notices import TurnAnswered, TurnAsked, decode_notice, encode_notice, is_about_turns
+from node.notices import PermitAnswered, PermitAsked, decode_notice, encode_notice, is_about_permits
 
 ASK_INTERVAL_S = 0.5
 """How often a node asks the voters again for its turn to purge erased data, since messages may be lost."""
@@ -28,7 +28,7 @@ WAIT_S_MAX = 3_600.0
 _log = structlog.get_logger("node.erasing")
 
 
-class ErasureTurns:
+class ErasurePermits:
     """Takes turns with the other voters at rewriting database files to purge erased data.
 
     Belongs to one event loop.
@@ -63,7 +63,7 @@ class ErasureTurns:
         return sorted(ahead) if len(ahead) >= (len(voter_ids) - 1) // 2 else []
 
     @asynccontextmanager
-    async def turn(self) -> AsyncIterator[None]:
+    async def permit(self) -> AsyncIterator[None]:
         """Wait until the other voters let this node purge erased data; keep that turn within the context."""
         self._ticket = self._highest_ticket = self._highest_ticket + 1
         self._asked_s, self._agreed, self._refused_s = self._clock(), set(), {}
@@ -83,18 +83,18 @@ class ErasureTurns:
                 return
             self._answered.clear()
             for peer_id in awaited_ids:
-                self._replica.notify(peer_id, encode_notice(TurnAsked(ticket)))
+                self._replica.notify(peer_id, encode_notice(PermitAsked(ticket)))
             with suppress(TimeoutError):
                 async with asyncio.timeout(ASK_INTERVAL_S):
                     await self._answered.wait()
 
     def take(self, peer_id: str, body: bytes) -> None:
         """Handle a peer's request or response about a turn to purge erased data. Ignores other messages."""
-        notice = decode_notice(peer_id, body) if is_about_turns(body) else None
-        if isinstance(notice, TurnAsked):
+        notice = decode_notice(peer_id, body) if is_about_permits(body) else None
+        if isinstance(notice, PermitAsked):
             self._highest_ticket = max(self._highest_ticket, notice.ticket)
             self._answer(peer_id, notice.ticket)
-        elif isinstance(notice, TurnAnswered) and notice.ticket == self._ticket:
+        elif isinstance(notice, PermitAnswered) and notice.ticket == self._ticket:
             if notice.agrees:
                 self._agreed.add(peer_id)
                 self._answered.set()
@@ -110,4 +110,4 @@ class ErasureTurns:
             self._refused_s[peer_id] = self._clock()
         else:
             self._deferred[peer_id] = ticket
-        self._replica.notify(peer_id, encode_notice(TurnAnswered(ticket, agrees)))
+        self._replica.notify(peer_id, encode_notice(PermitAnswered(ticket, agrees)))
