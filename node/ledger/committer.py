@@ -6,18 +6,32 @@ group: an entry costs three nodes as much as a dozen small writes. While an entr
 and another entry is proposed only when there are many commands or bytes. So groups grow with the load, a
 single write does not wait for others, and a bulk load keeps every disk busy.
 
-There are three queues, and commands of a queue are proposed and applied in order. Seals go first. Commands of
-streams go last, because a bulk load queues whole chunks of lines, but each entry includes at least one of
-them. While streams yield to single writes (pacing.py), only one entry in flight has commands of streams.
+An entry takes commands from four queues, in this order. A fifth queue waits for a table lock.
 
-An act on a whole ledger waits in a further queue until no entry is in flight, and then begins the next entry
-(`submit_first`).
-
-A single command has a timeout. Commands of streams wait as long as entries are being applied, so that
-overload slows down a bulk load without breaking it off.
+    queue     filled by                        commands
+    _first    submit_first                     acts on a whole ledger; one for each entry
+    _ahead    submit_ahead                     the node's own few commands, such as seals
+    _single   submit, locked                   clients' writes
+    _bulk     submit_patiently, commit_step    bulk loads, imports and background work
+    _blocked  submit                           writes to a locked table; `unlock` moves them to `_single`
 
 Transactions are optimistic. A statement that conflicts repeatedly locks its tables for a moment (`locked`),
 or steady writes would starve it.
+
+Invariants:
+
+1. The commands of one queue are proposed and applied in their order.
+2. A future gets an outcome only after its entry is committed and applied. After CommitUnknown the command
+   may still be applied. After any other error it never will be.
+3. No command of a bulk load or of a chain (chains.py) commits after a gap.
+4. A command of `_first` begins an entry while no other entry is in flight, so its `following` sees the state
+   to which it is applied.
+5. No queue starves: an entry takes a command of each queue, if it fits. While loads yield to clients' writes
+   (pacing.py), only one entry in flight has commands of `_bulk`.
+6. `_bulk` fills at most half of the room, so a load never causes Overloaded for a single write. Only `_ahead`
+   ignores the limits.
+7. A single command has a timeout. Commands of `_bulk` wait as long as entries are being applied, so that
+   overload slows down a load without breaking it off.
 """
 
 from __future__ import annotations

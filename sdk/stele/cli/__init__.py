@@ -1,6 +1,14 @@
 """The `stele` command line.
 
-Exit codes are in exits.py, common settings in connection.py.
+`main` lists the commands. Most commands have a module of their name, such as `backups` for `stele backup`.
+The other modules are shared:
+
+- The process: process, start_up, standard_streams, exits, failures, usage_errors, argument_checks, running.
+- Options: connection, context, encryption, signing_keys, token_file, server_tls, source_time, series*.
+- The terminal: output, progress*, query_progress, confirmation, keyboard, waiting, verdicts.
+- Parts of `stele cluster`: cluster_checks, diagnostics, alarms, member_addresses, metric_samples.
+- Parts of `stele erasure`: subjects, erasure_lists, erasure_previews.
+- Parts of `stele drill`: drill_*, tamper_checks, demo_client.
 """
 
 from stele.format.lazy import export_lazily

@@ -1,5 +1,12 @@
 """Sources: client processes that record another database's changes in a ledger.
 
+Start at `postgres`. The other modules are:
+- Set-up: options, checks, start, preview, slots, publication, removal, upgrade, state.
+- The schema: watcher, catalogue, tables, survey, identities, reasons, declarations, rekeyed, dropped.
+- The stream: replication, pgoutput, stream, routes, unchanged, claims, recorder.
+- Reconciles and comparisons: reconcile, compare, snapshots, differences, recorded, revisions, erasures.
+- Values and connections: rows, values, texts, euc, database, yielding.
+
 Terms used in this package:
 - An entry (`state.Followed`) pairs a ledger table with the PostgreSQL table that it follows.
 - The stream is PostgreSQL's logical replication stream.

@@ -4,6 +4,15 @@ It trusts no server. It shares formats and rules with nodes, but has its own has
 note parsing. Every failure raises a `VerificationError`.
 """
 
+# Start at `proof`, which verifies one document. The other modules are:
+# - Foundations: merkle, state_map, note, checkpoint, origin, evidence, *shape, newer.
+# - Trust: policy, key_history, succession, former_keys, witness, timestamp*.
+# - Single facts: document, entry, attachment, authors, index_range, answer*, statement_proof.
+# - Files: receipt, tlog_proof, erasure_list, disclosure.
+# - Whole journals: export and chain, with history, contents, catalogue, approvals, erasures, lifetimes,
+#   corrections, withheld, replaced_puts, index_roots and index_replay.
+#   saved_chain and store keep their state.
+
 from typing import TYPE_CHECKING
 
 from stele.format.lazy import export_lazily
