@@ -66,7 +66,7 @@ class TooManySessions(Exception):
 class Session:
     """An open transaction of a principal."""
 
-    __slots__ = ("id", "ledger", "principal", "size_bytes", "transaction", "turn", "used_s")
+    __slots__ = ("id", "ledger", "lock", "principal", "size_bytes", "transaction", "used_s")
 
     def __init__(self, tx: bytes, ledger: str, principal: str, transaction: Transaction) -> None:
         self.id = tx

@@ -67,7 +67,8 @@ async def start_async(module: str, *arguments: str, **options: Any) -> asyncio.s
     """Like `start`, on an event loop."""
     import asyncio  # The children import this module too, and start sooner without asyncio.
 
-    return await asyncio.create_subprocess_exec(*module_command(module, *arguments), **_piped(), **options)
+    program, *rest = module_command(module, *arguments)
+    return await asyncio.create_subprocess_exec(program, *rest, **(_piped() | options))
 
 
 async def end_async(process: asyncio.subprocess.Process) -> None:
