@@ -11,6 +11,7 @@ from msgspec.json import encode
 from msgspec.structs import replace
 from obstore.store import MemoryStore
 
+from stele.backup.earlier import EarlierBackups
 from stele.backup.repository import BackupFile, Repository
 from tests.node.served import ServedNode
 
@@ -125,3 +126,11 @@ def test_few_lists_of_files_are_in_memory(repository, create, alone, monkeypatch
     options = {"restore": [tmp_path / "data"], "prune": ["--keep", 20]}.get(command, [])
     assert alone("backup", command, PLACE, *options).code == 0
     assert max(counts) - before < 12
+
+
+def test_the_last_backup_before_a_restore_is_read(repository, create):
+    repeat_newest(repository, 8)
+    ids = list(repository.manifests())
+    # A break at a backup's own id precedes that backup.
+    chosen = [each.id for each in EarlierBackups(repository, [ids[4]]).backups]
+    assert chosen == [ids[0], ids[3], *ids[-2:]]

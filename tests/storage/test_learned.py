@@ -218,3 +218,15 @@ def test_a_block_that_was_not_written_does_not_spoil_the_row(driver, monkeypatch
     save(driver)
     driver.reopen()
     assert index_of(driver).survey.after is None
+
+
+def test_a_finished_survey_does_not_serve_views_from_before_its_scan(driver):
+    add_index(driver)
+    seq = put(driver, "a", "12")
+    put(driver, "a")
+    driver.reopen()
+    assert driver.store.view(LEDGER).index_survey("cars", "by_n", 9).after is None
+    save(driver)
+    driver.reopen()
+    assert index_of(driver).survey.after is None
+    assert driver.store.view(LEDGER, seq).index_survey("cars", "by_n") is None

@@ -10,6 +10,7 @@ import pytest
 
 from node.upkeep.scrub_adopted import AdoptedTrees
 from node.upkeep.scrubbing import Scrubbing
+from stele.format.index_tree import node_of
 from stele.rules.declaration import Declaration
 from storage.check import scrub_adopted
 from storage.check.fsck_trees import TreeEntries
@@ -17,7 +18,7 @@ from storage.check.scrub_adopted import AdoptedTree, TreeProgress
 from storage.commands import BuildIndex, Erase, RequireVersion, SetRetention
 from storage.database import directory
 from storage.errors import InvariantBroken
-from storage.index.provable import StoredTree
+from storage.index.provable import StoredTree, node_key
 from storage.snapshot.received.progress import RepeatedProgress
 from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.check.test_trees import FIELDS, create_index, posting, provable
@@ -192,3 +193,16 @@ async def test_an_unfinished_index_is_checked_after_its_build(leader, join):
     new.apply(BuildIndex(LEDGER, TABLE, seq), new.seal())
     await task
     assert not is_unchecked(new)
+
+
+async def test_a_node_that_differs_from_its_link_is_a_mismatch(leader, join):
+    new = join()
+    engine, prefix = new.store.engine, state_of(new).tables[TABLE].indexes["x"].tree_prefix
+    top = node_of(engine.get(node_key(prefix, "")))
+    digit, child = next(iter(top.children.items()))
+    top.link(digit, child._replace(hash=bytes(32)))
+    batch = engine.batch()
+    batch.put(node_key(prefix, ""), msgspec.msgpack.encode(top))
+    engine.write(batch)
+    with pytest.raises(InvariantBroken, match="does not match its hash"):
+        await AdoptedTrees(new.store, new.path).run()
