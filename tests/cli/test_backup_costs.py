@@ -83,6 +83,23 @@ def test_a_history_that_ended_long_ago_is_still_told_apart(repository, create, a
     assert list(repository.manifests()) == [lost.id, made.json["id"]]
 
 
+@pytest.mark.parametrize("nights_before", [1, 2])
+def test_a_backup_without_a_lineage_does_not_hide_a_lost_history(repository, create, alone, nights_before):
+    create()
+    lost = repository.get(None)
+    lineage = repository.lineage(lost.id)
+    longer = tuple(replace(each, size=each.size + 1000) for each in lineage.journals)
+    repository.set_lineage(lost, replace(lineage, journals=longer))
+    for _ in range(nights_before + 1):
+        killed = create().json["id"]
+    repository.store.delete(f"lineage/{killed}.json")
+    for _ in range(4):
+        made = create().json["id"]
+        assert repository.lineage(made).diverged_from == (lost.id,)
+    assert alone("backup", "prune", PLACE, "--keep", 1).code == 0
+    assert lost.id in repository.manifests()
+
+
 def test_a_copied_backup_of_another_cluster_is_noticed(repository, create):
     repeat_newest(repository, 12)
     other = replace(repository.backups()[5], cluster_id="0" * 32).with_hash()

@@ -124,13 +124,20 @@ def compared(
     """
     if lineages is None:
         lineages = repository.lineages()
+    # The newest compared backup stands for all backups before it, apart from those that it names. They are
+    # not grouped again, because `earlier` may lack the backups that keep their histories apart.
+    newest = max((each.id for each in earlier if lineages.get(each.id, _UNKNOWN).journals), default="")
+    named = {other for each, found in lineages.items() if each >= newest for other in found.diverged_from}
+    concurrent = lineages.get(newest, _UNKNOWN).concurrent
+    recent = [
+        each for each in earlier if each.id not in named and (each.id >= newest or each.id in concurrent)
+    ]
     # The next backup reads only this lineage, so it inherits the divergences that cannot be checked now.
-    inherited = {backup_id for each in lineages.values() for backup_id in each.diverged_from}
-    diverged = sorted(inherited.intersection(repository.unreadable))
-    for history in histories_of(earlier, lineages):
-        known = [each.id for each in history if lineages.get(each.id, _UNKNOWN).journals]
-        is_inherited = history[-1].id in inherited and history[-1].id not in known
-        if is_inherited or (known and not client.compare_journals(lineages[known[-1]].journals).continues):
+    diverged = sorted(named.intersection(repository.unreadable))
+    for history in [*([each] for each in earlier if each.id in named), *histories_of(recent, lineages)]:
+        known = [ends for each in history if (ends := lineages.get(each.id, _UNKNOWN).journals)]
+        continues = client.compare_journals(known[-1]).continues if known else history[-1].id not in named
+        if not continues:
             diverged.append(history[-1].id)
     journals = tuple(client.compare_journals().journals)
     return msgspec.structs.replace(lineage, diverged_from=tuple(diverged), journals=journals)
