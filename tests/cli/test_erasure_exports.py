@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import re
 import shutil
+import time
 
 import pytest
 
 from node.trust.keys.signing_keys import create_log_key
-from node.upkeep.erasing_pause import PauseFile
+from node.upkeep.erasing_pause import PAUSE_FILE, PauseFile
 from stele.client import BlockingClient, Conflict
 from stele.client.session import LedgerSession
 from tests.node.served import ServedNode
@@ -139,3 +140,27 @@ def test_a_request_ends_the_pause_and_clears_the_earlier_expiries(books):
     seq = erase(books, "a")
     eventually(lambda: books.erasure(seq).complete, "the request is cleared")
     assert all(books.erasure(each.seq).complete for each in books.erasure_list().erased)
+
+
+def test_the_advice_ends_the_wait_for_a_subject_that_has_expired(alone, tmp_path, monkeypatch):
+    monkeypatch.setattr("node.upkeep.retention_expiry.EXPIRY_POLL_S", 0.02)
+    create_log_key(tmp_path / "log-key.pem")
+    settings = {"data_dir": tmp_path / "data"}
+
+    def erase_subject(node, wait_s):
+        options = "--yes", "--reason", "asked", "--list-file", tmp_path / "list", "--wait-s", wait_s
+        return alone("erasure", "subject", "l", "--prefix", "x", *options, "--endpoints", node.url)
+
+    with ServedNode(tmp_path, settings) as node:
+        create_table(node)
+        load(node, "x")
+    pause = {"began_s": time.time() - 600, "length_s": 86_400}
+    (tmp_path / "data" / PAUSE_FILE).write_text(json.dumps(pause))
+    monkeypatch.setattr("node.upkeep.retention_expiry.DAY_US", 1)
+    with ServedNode(tmp_path, settings) as node:
+        until_expired(node)
+        late = erase_subject(node, 0.1)
+    assert late.code == 5
+    name, value = re.search(r"the setting (\w+) = (\d+)", late.err).groups()
+    with ServedNode(tmp_path, settings | {name: int(value)}) as node:
+        assert erase_subject(node, 60).code == 0

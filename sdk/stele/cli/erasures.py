@@ -13,6 +13,7 @@ from stele.cli.key_hints import hinting_at_key
 from stele.cli.output import item_of
 from stele.cli.waiting import Headway, wait_until
 from stele.client import BlockingLedger, Erasure, ErasureReplica
+from stele.client.erasure.subjects import pause_end_text
 from stele.common.observer import Meter
 from stele.format.deprecation import moved
 
@@ -178,7 +179,7 @@ def _state(erasure: Erasure) -> str:
 
 def _waits(replica: ErasureReplica) -> str:
     if replica.paused_until is not None:
-        return f"pauses after its previous pass until {replica.paused_until.isoformat(timespec='seconds')}"
+        return f"pauses after its previous pass until {pause_end_text(replica.paused_until)}"
     awaited = " and ".join(replica.awaited_members or ())
     match replica.waiting_for:
         case "log" if awaited:

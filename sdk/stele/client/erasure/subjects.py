@@ -569,8 +569,16 @@ def _fingerprint(selection: Selection, salt: str) -> str:
     return f"{salt}:{hashlib.scrypt(text, salt=salt.encode(), n=1 << 14, r=8, p=1, dklen=16).hex()}"
 
 
+def pause_end_text(until: datetime) -> str:
+    """When a node clears its files again. Only expired contents wait for over an hour."""
+    text = until.isoformat(timespec="seconds")
+    if until - datetime.now(UTC) <= timedelta(hours=1):
+        return text
+    return f"{text}; to end that pause, restart the node with the setting expired_pause_max_s = 60"
+
+
 def _delay_of(replica: ErasureReplica) -> str:
     until = replica.paused_until
-    pause = "" if until is None else f", after a pause until {until.isoformat(timespec='seconds')}"
+    pause = "" if until is None else f", after a pause until {pause_end_text(until)}"
     members = f", after {' and '.join(replica.awaited_members)}" if replica.awaited_members else ""
     return f"{replica.id} (waiting for: {replica.waiting_for}{members}{pause})"
