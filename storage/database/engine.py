@@ -447,6 +447,8 @@ class Engine:
                 f"stop the node and replace the linked files in {self._path} by plain copies. "
                 "The other copy keeps the erased contents"
             )
+        with self._sparse_lock:  # Its bounds and recent changes may have erased values.
+            self._sparse.forget(_ENTRIES_START, _ENTRIES_END)
         ranges = self._merged(ranges)
         self._mark(ranges)
         old_files = self._files(".log", ".sst")
