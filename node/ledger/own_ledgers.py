@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from node.ledger.committer import Committer
 from node.stamps import Stamps
+from stele.format.erasure import NODE_PRINCIPAL
 from storage.commands import CreateLedger, CreateTable
 from storage.outcomes import Refused
 from storage.store import Store
@@ -20,7 +21,7 @@ LEDGERS_TABLE = "ledgers"
 TIMESTAMPS_LEDGER = "$timestamps"
 """Timestamps by an outside authority. They are not in $system, because clients replay all of that ledger."""
 
-WRITTEN_BY = "stele"
+WRITTEN_BY = NODE_PRINCIPAL
 """The principal of the cluster's own transactions."""
 
 
