@@ -1,4 +1,12 @@
-"""Measure how long writes stopped, during which fault, and how soon they resumed."""
+"""Measure how long writes stopped, during which fault, and how soon they resumed.
+
+The summary lists each pause of writes over five seconds, with the faults that were active then. Expect such a
+pause when a fault stops a majority: the nodes must start again, and then wait five seconds for a voter that
+is still absent.
+
+On a small machine, writes can also pause without a fault. The default load saturates two slow cores, and the
+trials' erasures make the nodes compact their files. Clients give up each attempt after two seconds.
+"""
 
 from __future__ import annotations
 

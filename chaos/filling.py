@@ -1,6 +1,9 @@
 """Fills the clients' ledger before the faults begin, and checks that the documents stay.
 
 The documents have their own table, so that the checkers of the clients' operations need no memory for them.
+
+The final journal must contain each of these documents once. On two cores, ten minutes of faults on three
+nodes with a million documents take half an hour with the fill and the checks.
 """
 
 from __future__ import annotations

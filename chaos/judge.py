@@ -1,4 +1,13 @@
-"""Run all checkers over what clients saw and what the nodes hold."""
+"""Run all checkers over what clients saw and what the nodes hold.
+
+A run passes only if all of these conditions hold:
+
+- All nodes have the same valid journal. It contains each acknowledged write once, and no refused write.
+- Reads were linearizable, transactions were serializable, and checkpoints were consistent.
+- No node leaked resources or exited unexpectedly, and `fsck` finds no damage.
+- Each fault had an observable effect.
+- The cluster has regained its redundancy three minutes after the faults ended.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Wait for the background work of nodes, as long as it makes progress. `ledger` is a BlockingLedger."""
+"""Wait for the background work of nodes, as long as it makes progress. `ledger` is a BlockingLedger.
+
+These waits fail after a minute without progress, as do `Members.until_caught_up` and `eventually` with
+`progress`. The test's own time limit still applies.
+"""
 
 from tests.waiting import eventually
 

@@ -2,6 +2,9 @@
 
 A process counts while it descends from pytest, and once its parent has waited for it. So daemons such as
 PostgreSQL and the nodes of local ledgers do not count. A shared node counts for the module that is running.
+
+Each suite writes the times of all its modules to `var/processor-times`. The baseline,
+`tests/processor_times.tsv`, also decides which modules start first.
 """
 
 import csv

@@ -1,1 +1,21 @@
-"""A long, steady load on three full nodes, through maintenance, failovers and upgrades."""
+"""A long, steady load on three full nodes, through maintenance, failovers and upgrades.
+
+The soak fills three nodes of the previous release with a million documents. For an hour, one client then puts
+200 new documents a second, and another verifies reads under a trust policy. On two cores, the fill and the
+final verification add up to an hour.
+
+In the first quarter, the cluster is upgraded, returned to the previous release with `steled downgrade`, and
+upgraded again. After that, one node is never restarted. The schedule in steps.py also has backups, erasures,
+expiry, a replaced member, a handover and killed leaders. A run continues after a failed step. It exits with 1
+unless all of these conditions hold:
+
+- Every step, put and verified read succeeded. No node ended by itself, or failed to stop cleanly.
+- The journal has each acknowledged write once, and agrees with the checkpoints that were saved after each
+  step. It lacks the erased and expired contents.
+- No more than five seconds passed without an acknowledged write.
+- `fsck` finds no damage, and memory and threads stay within the bounds of the chaos tests.
+
+The page lists the failures, and has charts of latency, memory, descriptors and disk. It also says whether
+each resource levels off, which does not affect the exit code. After a failure, the stores and logs stay in
+`var/soak-*`. The nightly workflow keeps the page as the artifact `soak`.
+"""

@@ -1,1 +1,4 @@
-"""Workloads on ledgers of their own, each with its own checks."""
+"""Workloads on ledgers of their own, each with its own checks.
+
+Each module states its invariants.
+"""

@@ -5,6 +5,9 @@
 
 The imports are nine tenths of a start. Use a real start to test a start, a terminal or an installation, and
 for variables that are read before or during the imports, such as PYTHONPATH and SSL_CERT_FILE.
+
+The nodes of the fixtures and the workers of nodes are forked too, except in tests with the mark
+`real_starts`.
 """
 
 import itertools

@@ -1,4 +1,7 @@
-"""Each way to write, under each fault of a proxy: at most once, whole, and with a true outcome."""
+"""Each way to write, under each fault of a proxy: at most once, whole, and with a true outcome.
+
+The writers are the Python and TypeScript clients, the gateway, the receiver and QLDB's Python driver.
+"""
 
 # ruff: noqa: S608
 

@@ -1,4 +1,8 @@
-"""Under pgbench and faults of all three parts, every row's history has each change once and in order."""
+"""Under pgbench and faults of all three parts, every row's history has each change once and in order.
+
+The source, leaders and PostgreSQL are killed. Each row's history must equal what triggers have recorded.
+`STELE_TEST_POSTGRES_BIN` selects PostgreSQL's version, and `TEST_SEED` the order of the faults.
+"""
 
 import asyncio
 import os
