@@ -20,8 +20,14 @@ and messages to send, in a loop like that of etcd-io/raft around its `Ready`:
 3. Elections, commits, applied entries, and the messages about them.
 
 One run of `ready` is a pass. Some passes are ticks, which also check timeouts, compaction and membership:
-every pass while the leader or the membership changes, and otherwise one in `tick_s`. An idle member ticks
-only with each heartbeat.
+
+    the leader or the membership is changing        in every pass, and at least every `tick_s` (20 ms)
+    entries are being replicated, or expected       every `tick_s`, and after 64 KiB of new entries
+    heartbeats are missing
+    the member is idle                              with each heartbeat
+
+A member whose tick comes late was paused. It gets one heartbeat interval to read its messages before it
+campaigns or steps down.
 
 The sync of step 1 may run on a thread. Proposals and reads may come in meanwhile, but messages must wait:
 their changes could not be told apart from the write in progress.

@@ -4,6 +4,10 @@ A voter that has just started may run on an old copy of its volume, and cannot k
 lags, it would form a majority that lacks committed entries. So for a short time, its pre-vote counts only if
 all voters grant theirs, which lets a voter with an intact log win. Only pre-votes wait, so Raft's safety does
 not depend on this rule.
+
+A majority is enough if none of its members has started or reconnected since the last leader. The candidate
+does not wait for a voter that has returned with a new incarnation. Real votes and leadership transfers never
+wait.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ For example, clients could not verify the writes of a leader that lacks the log 
 the others that it declines leadership, so that none transfers it to this node.
 
 A leader with a slow disk hands over to a faster voter, but does not decline: it is better than no leader.
+
+A node with an open contradiction declines too, but campaigns after three election timeouts without a leader.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ PostgreSQL does not record that one table is a copy of another, so the source ha
 has most of a followed table's recorded columns, the source treats it as a copy, and excludes the same
 columns. If a similar table replaces the followed table and lacks the excluded column, that column may have
 been renamed. The source then excludes the columns with new names, unless they belong to the key.
+
+Names count before OIDs, because applications and auditors use names, and a migration by copy and rename must
+not end a history. Exclusions and erasures belong to the rows, so they follow the OID.
 """
 
 from __future__ import annotations

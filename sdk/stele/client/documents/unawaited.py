@@ -3,6 +3,9 @@
 A task that is waiting for something else when the function returns cannot be detected. It gets
 TransactionCommitted. If nothing awaits the task, asyncio logs that error, at the latest when the task is
 dropped.
+
+To notice a helper that was never awaited, the client wraps the private function with which CPython warns of
+it. Without that function, only the warning remains.
 """
 
 from __future__ import annotations
