@@ -1,4 +1,9 @@
-"""The activity page and its CSV file: a ledger's writes, erasures and schema changes, newest first."""
+"""The activity page and its CSV file: a ledger's writes, erasures and schema changes, newest first.
+
+An applied schema file has one line, beside the changes that its statements made. An unfinished file has the
+line "Began schema file", as does a file that ends on a newer page. A change of the table `stele_schema` that
+does not look like the next step of a file is always shown in full.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Search a ledger's writes, erasures and other events in ranges of blocks, newest first."""
+"""Search a ledger's writes, erasures and other events in ranges of blocks, newest first.
+
+A long search shows its progress every few seconds. It continues by itself until it finds a change, or has to
+warn of changes that were recorded under another date.
+"""
 
 from __future__ import annotations
 
