@@ -1,4 +1,9 @@
-"""Runs one connection's statements: in the gateway, in the catalogue, or in the ledger."""
+"""Runs one connection's statements: in the gateway, in the catalogue, or in the ledger.
+
+An upsert that is committed in parts can have the same key in two parts. The gateway notices that repeat only
+if the statement uses `ON CONFLICT (columns) DO UPDATE` without `WHERE`, and both keys are constants or
+parameters with the same spelling.
+"""
 
 from __future__ import annotations
 

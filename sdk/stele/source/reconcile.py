@@ -1,4 +1,10 @@
-"""Make ledger tables equal to a snapshot of PostgreSQL, and label the writes with the reason."""
+"""Make ledger tables equal to a snapshot of PostgreSQL, and label the writes with the reason.
+
+For a new partition, the source reads only that partition. It must read the whole table if the partition was
+written to before its reconcile, or if its role may not read the partition directly. It also scans the
+ledger's table if the new partition has more than 1,000 rows. If the table is insert-only or has erasures, a
+single row in the new partition causes that scan.
+"""
 
 from __future__ import annotations
 
