@@ -1,4 +1,8 @@
-"""kube-apiserver, winston and Python's logging deliver with their default batches."""
+"""kube-apiserver, winston and Python's logging deliver with their default batches.
+
+The events that kube-apiserver delivers are compared with its own audit log file. winston sends a burst of
+1,000 calls, and Python's `HTTPHandler` uses Basic authentication.
+"""
 
 import json
 import logging

@@ -1,4 +1,7 @@
-"""syslog-ng and OpenTelemetry's SDK deliver through kills of the receiver and the leader, and a rotation."""
+"""syslog-ng and OpenTelemetry's SDK deliver through kills of the receiver and the leader, and a rotation.
+
+The OpenTelemetry Collector is not run. Its protocol, OTLP with gzip, is tested with the Python SDK.
+"""
 
 import json
 import os

@@ -1,4 +1,9 @@
-"""Turns the records of an OTLP request into documents."""
+"""Turns the records of an OTLP request into documents.
+
+A clock that counts milliseconds, as in JavaScript, can make separate requests equal. So if a request's first
+and last record have the same time, the receiver does not recognize a repeat of its records whose times are
+whole milliseconds.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Warn if a receipt's query may miss stored log records, such as unparsed lines. Warnings are unproved."""
+"""Warn if a receipt's query may miss stored log records, such as unparsed lines. Warnings are unproved.
+
+When the client makes a receipt, it looks for names in the other form, and for unparsed records. It scans each
+table whose first keys look like the keys that the receiver gives to events. The scan has the query's time
+limit, and the client warns if the scan cannot finish.
+"""
 
 from __future__ import annotations
 
