@@ -1,6 +1,13 @@
 """Keeps a driver from committing a transaction again after it has lost the response to the commit.
 
 Such a driver aborts directly after the commit, and then reruns the transaction, perhaps in another session.
+
+For the next 30 seconds, the leader checks the writing commits of that principal in that ledger:
+
+- A commit with the same statements and values is refused, unless it gives the same documents the same
+  contents. In that case, it is committed and reported.
+- A commit that has the same statements with other values, or is the session's next commit, is committed and
+  reported.
 """
 
 from __future__ import annotations
