@@ -1,4 +1,9 @@
-"""The container image, built on a base of the machine's own packages, and the chart's pods in it."""
+"""The container image, built on a base of the machine's own packages, and the chart's pods in it.
+
+The containers of nodes and jobs run from the image, each as process 1 with its user, secrets and read-only
+root. The test follows the manual's steps for installation, repair, recovery, restore and the log key, and
+interrupts each job. A folder stands in for the object store.
+"""
 
 from __future__ import annotations
 
