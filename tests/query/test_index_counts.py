@@ -124,6 +124,28 @@ def test_a_covered_count_reads_no_documents(driver, size, declared):
 
 
 @pytest.mark.parametrize(
+    ("inner", "outer", "count", "reads_documents"),
+    [
+        ("SELECT t.p AS t_p, t.j AS t_j FROM t WHERE t.p >= 'b'", "", 4, False),
+        ("SELECT * FROM t WHERE p = 'a' ORDER BY n DESC", "", 2, False),
+        ("SELECT p, n FROM t", "", 6, False),
+        ("SELECT DISTINCT p FROM t", "", 3, True),
+        ("SELECT p FROM t GROUP BY p", "", 3, True),
+        ("SELECT MAX(n) FROM t", "", 1, True),
+        ("SELECT p FROM t LIMIT 5", "", 5, True),
+        ("SELECT p FROM t OFFSET 5", "", 1, True),
+        ("SELECT p, n FROM t WHERE p = 'a'", "WHERE anon.n > 0", 1, True),
+    ],
+)
+def test_a_count_around_a_plain_subquery_reads_no_documents(driver, inner, outer, count, reads_documents):
+    declare(driver, "p STRING", "n INT", "j OBJECT")
+    committed(write(driver, *[(str(n), {"p": "abc"[n % 3], "n": n, "j": {}}) for n in range(6)]))
+    add_index(driver, "t", "p")
+    found = run(driver, f"SELECT count(*) AS count_1 FROM ({inner}) AS anon {outer}", postgres=Postgres())
+    assert (found.answer[0][-1], found.documents > 0) == (b'["%d"]' % count, reads_documents)
+
+
+@pytest.mark.parametrize(
     ("document", "field", "text"),
     [
         ({"x": "1"}, "x", "SELECT COUNT(*) FROM t WHERE x = 1"),

@@ -71,6 +71,9 @@ class Dialect:
     counts_reads: bool = False
     """A run reports how many rows it has read, so COUNT(*) reads them all."""
 
+    flattens_counts: bool = False
+    """COUNT(*) over a plain subquery counts its source. PartiQL's receipts and warnings need the rows."""
+
     # Errors and warnings.
 
     reports_mistakes: bool = True
@@ -204,6 +207,7 @@ _ION = Dialect(
 
 POSTGRES = Dialect(
     operators=BINARY,
+    flattens_counts=True,
     converts_texts=False,
     overloads_operators=False,
     keeps_last_extreme=True,

@@ -23,6 +23,7 @@ from stele.query.execute.type_warnings import clearing_suspects
 from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
+from stele.query.plan.index_counts import flattened_count
 from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.join_order import implied_by
 from stele.query.plan.key_order import (
@@ -146,7 +147,7 @@ class QueryPlanner:
         if self._former:
             return self._with_former_indexes(node, scope)
         if isinstance(node, Select):
-            return self._select(node, scope)
+            return self._select(flattened_count(node) if self.dialect.flattens_counts else node, scope)
         if node.recursion is not None:
             return self._recursion(node, node.recursion, scope)
         return self._set_operation(node, scope)
