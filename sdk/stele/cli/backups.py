@@ -438,8 +438,8 @@ def restore_backup(
             restore(repository, found, directory, progress, identities=identities)
     complain(
         "if the cluster is lost, run steled recover before you start this node; only a cluster of one node "
-        "starts on its backup as it is. If a majority is intact, a node needs no backup: steled repair lets "
-        "it copy the data of the others"
+        "starts without that, if it still has its cosigner key. If a majority is intact, a node needs no "
+        "backup: steled repair lets it copy the data of the others"
     )
     advise_repeating(f"the backup {found.id}")
     output.printer().item(_shown(found))
