@@ -20,7 +20,6 @@ from stele.audit.auditor import Auditor, AuditReport
 from stele.audit.journal_copy import CopyHead, JournalCopy
 from stele.client import Client, Ledger, Rollback, TrustPolicy, Unavailable, VerificationFailed
 from stele.format.note import SigningKey
-from stele.journal.spilled_store import SpilledStore
 from stele.verify.errors import Incomplete, Mismatch
 from tests.client.log import Log
 from tests.client.served import Handler, serving
@@ -250,17 +249,17 @@ async def test_an_audit_that_is_killed_while_saving_resumes(tmp_path):
 
 @pytest.mark.parametrize("part", ["nothing", "bucket", "node"])
 async def test_saved_pages_are_checked_against_the_state_root(tmp_path, monkeypatch, part):
-    log, saved, warnings = filled(40), SpilledStore.saved, []
+    log, saved, warnings = filled(40), auditor_module.save_store, []
 
-    def altered(store):
+    def altered(store, file):
         _, number = msgspec.msgpack.decode(store.read(store.extents["state"].pages[0]))
         hashes, children = msgspec.msgpack.decode(store.read(number))
         page = hashes[::-1] if part == "node" else hashes, [b""] * 4 if part == "bucket" else children
         store.write(number, msgspec.msgpack.encode(page))
-        return saved(store)
+        return saved(store, file)
 
     with monkeypatch.context() as patch:
-        patch.setattr(SpilledStore, "saved", altered)
+        patch.setattr(auditor_module, "save_store", altered)
         patch.setattr(auditor_module, "monotonic", lambda: 0)
         await audited(served(log), tmp_path)
     monkeypatch.setattr(auditor_module, "log_warning", warnings.append)

@@ -25,7 +25,7 @@ async def test_each_waiting_query_gets_the_turn_of_a_long_one(arrivals, monkeypa
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_exchange_messages", compute)
-    for name, mock in (("_start", AsyncMock()), ("_end", AsyncMock()), ("os", Mock())):
+    for name, mock in (("start_async", AsyncMock()), ("end_async", AsyncMock()), ("os", Mock())):
         monkeypatch.setattr(query_workers, name, mock)
     times = [0] * limits.QUERIES_MAX + list(arrivals)
     await asyncio.gather(*(arrive(*each) for each in enumerate(times)), return_exceptions=True)
@@ -53,7 +53,7 @@ async def test_a_short_query_ends_one_that_has_asked_for_time_last(timeouts_s, e
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_exchange_messages", compute)
-    for name, mock in (("_start", AsyncMock()), ("_end", AsyncMock()), ("os", Mock())):
+    for name, mock in (("start_async", AsyncMock()), ("end_async", AsyncMock()), ("os", Mock())):
         monkeypatch.setattr(query_workers, name, mock)
     long = [arrive(place, each, 25 if each is None else 90) for place, each in enumerate(timeouts_s)]
     outcomes = await asyncio.gather(*long, arrive(len(long), None, 0), return_exceptions=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import io
 import tracemalloc
 from io import BytesIO
 
@@ -10,7 +11,6 @@ import pytest
 
 from node.query.codec import JsonCodec
 from node.query.messages import (
-    HEAD,
     Answer,
     FromProcess,
     Read,
@@ -20,6 +20,7 @@ from node.query.messages import (
     framed,
 )
 from node.query.worker import serve
+from stele.common.child_process import receive
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Value
 from stele.rules.declaration import Declaration, Field
@@ -64,9 +65,7 @@ def test_cached_plans_share_the_tables_of_a_ledger():
 
 def _messages(data: bytes) -> list[FromProcess]:
     """All messages but the statistics."""
-    found = []
-    while data:
-        (size,) = HEAD.unpack_from(data)
-        found.append(decode_answer(data[HEAD.size : HEAD.size + size]))
-        data = data[HEAD.size + size :]
+    found, pipe = [], io.BytesIO(data)
+    while pipe.tell() < len(data):
+        found.append(decode_answer(receive(pipe)))
     return [each for each in found if not isinstance(each, Read)]
