@@ -12,10 +12,10 @@ import msgspec
 
 from bench import limits
 from bench.large_ledger import expiry
+from bench.large_ledger.figures import THIS
 from bench.large_ledger.nodes import Node
 from bench.large_ledger.stores import LOG_KEY, Store, new_log_key
 from bench.payments.workload import DEFINITIONS, LEDGER, TABLE, pay
-from node.upkeep.erasing_pause import PAUSE_FILE
 from stele.common.files import write_private
 
 _KEPT_DAYS = 3_650
@@ -92,7 +92,7 @@ async def _expire(node: Node, remaining: int) -> None:
                 while await expiry.documents(ledger, TABLE) == documents:  # noqa: ASYNC110
                     await asyncio.sleep(limits.REST_PERIOD_S)
     node.stop()
-    (node.data / PAUSE_FILE).unlink(missing_ok=True)  # The last pass need not wait.
-    await node.start()
+    # The last passes need not wait. Release 0.6.0 lacks the setting.
+    await node.start(clock=None, **({"expired_pause_max_s": 60} if node.code.name == THIS else {}))
     async with node.client() as client:
         await expiry.wait_until_cleared(client.ledger(LEDGER))
