@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 
 from node.query.codec import CodecName
 from node.query.reading import Page, Wanted
-from stele.common.child_process import with_size
+from stele.common.piped_child import with_size
 from stele.query.plan.observed import Observed
 from stele.query.plan.past import Past
 from stele.query.postgres.schema_steps import SchemaSteps

@@ -39,7 +39,7 @@ from node.query.execution import (
 )
 from node.query.messages import Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
 from node.query.reading import Page, Wanted
-from stele.common.child_process import receive
+from stele.common.piped_child import receive
 from stele.common.system import limit_memory
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past

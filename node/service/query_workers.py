@@ -29,7 +29,7 @@ from node.query.messages import (
 from node.query.reading import Page, Wanted
 from node.query.statistics import QueryStatistics
 from node.service.query_limits import QueryLimits
-from stele.common.child_process import end_async, receive_async, start_async
+from stele.common.piped_child import end_async, receive_async, start_async
 from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
 QUERIES_LONG_MAX = 2

@@ -3,7 +3,7 @@
 import pytest
 
 import pytest_stele
-from stele.common import child_process
+from stele.common import piped_child
 from stele.common.child_process import module_command
 from tests.forks import STELED, template_of
 
@@ -30,5 +30,5 @@ def pytest_runtest_protocol(item):
     with pytest.MonkeyPatch.context() as patches:
         if item.get_closest_marker("real_starts") is None:
             patches.setattr(pytest_stele, "_start_node", _start_node)
-            patches.setattr(child_process, "module_command", _worker_command)
+            patches.setattr(piped_child, "module_command", _worker_command)
         return (yield)

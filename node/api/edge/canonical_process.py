@@ -15,7 +15,7 @@ import msgspec
 
 from node import limits
 from node.api.edge.long_numbers import Declared, converted_body, operations_in
-from stele.common.child_process import read_exactly
+from stele.common.piped_child import read_exactly
 from stele.format.canonical import encode_parsed, parse_object
 from stele.format.errors import CanonicalError
 

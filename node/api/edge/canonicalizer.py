@@ -19,7 +19,7 @@ from node.api.edge.long_numbers import Declared
 from node.api.edge.route import Call
 from node.background import on_thread
 from node.problems import Problem
-from stele.common import child_process
+from stele.common import piped_child
 
 CANONICAL_MEDIUM_SIZE_BYTES_MAX = 256 << 10
 """Larger JSON is canonicalized by a separate process, so that smaller bodies do not wait for it."""
@@ -100,7 +100,7 @@ class _Process:
     ) -> list[bytes]:
         for _ in range(2):  # Replace a process that has ended since the last request.
             try:
-                process = self._process = self._process or child_process.start(_MODULE)
+                process = self._process = self._process or piped_child.start(_MODULE)
                 requests, answers = cast(BinaryIO, process.stdin), cast(BinaryIO, process.stdout)
                 return ask(
                     requests, answers, text, size_bytes_max, is_transaction=is_transaction, declared=declared
@@ -112,4 +112,4 @@ class _Process:
     def _end(self) -> None:
         process, self._process = self._process, None
         if process is not None:
-            child_process.end(process)
+            piped_child.end(process)

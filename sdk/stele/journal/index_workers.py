@@ -15,7 +15,7 @@ from types import TracebackType
 
 import msgspec
 
-from stele.common import child_process
+from stele.common import piped_child
 from stele.common.child_process import find_interpreter
 from stele.common.temporary_database import TemporaryFileFailed
 from stele.journal.spilled_rows import SpilledRows
@@ -165,14 +165,14 @@ class _Worker:
     def close(self) -> None:
         if (process := self._process) is not None:
             self._process = None
-            child_process.end(process)
+            piped_child.end(process)
 
     def _start(self) -> None:
         """Start the worker process. If that fails, its tasks run in the calling process."""
         self._is_started = True
         with suppress(OSError):
             # In its own session it gets no Ctrl-C. It ends with its input, even if this process is killed.
-            self._process = child_process.start(
+            self._process = piped_child.start(
                 __name__, stderr=subprocess.PIPE, start_new_session=True, pipesize=_PIPE_SIZE_BYTES
             )
         if self._process and self._process.stdout and self._process.stdout.read(len(_READY)) != _READY:
@@ -187,7 +187,7 @@ class _Worker:
             return self._failure is None
         try:
             for text in map(msgspec.msgpack.encode, tasks):
-                self._process.stdin.write(child_process.with_size(text))
+                self._process.stdin.write(piped_child.with_size(text))
             self._process.stdin.flush()
         except OSError:  # The process has ended, and `finish` finds out why.
             return False
@@ -216,7 +216,7 @@ def _main() -> None:
     failure = None
     with suppress(EOFError):
         while failure is None:
-            failure = _run(_decode_task(child_process.receive(source)), trees)
+            failure = _run(_decode_task(piped_child.receive(source)), trees)
     answers.write(msgspec.msgpack.encode(failure))
 
 

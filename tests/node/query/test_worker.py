@@ -20,7 +20,7 @@ from node.query.messages import (
     framed,
 )
 from node.query.worker import serve
-from stele.common.child_process import receive
+from stele.common.piped_child import receive
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Value
 from stele.rules.declaration import Declaration, Field

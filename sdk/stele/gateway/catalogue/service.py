@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from stele.client.errors import Forbidden
 from stele.client.journal.blocks import has_role
-from stele.common.child_process import end_async, receive_async, start_async
+from stele.common.piped_child import end_async, receive_async, start_async
 from stele.gateway.catalogue.messages import Answer, CatalogueError, Contents, Reply, Request
 from stele.wire.ledgers import TableInfo
 

@@ -14,7 +14,7 @@ from typing import Any
 import duckdb
 import msgspec
 
-from stele.common.child_process import send
+from stele.common.piped_child import send
 from stele.common.system import limit_memory
 from stele.gateway.catalogue.derived import add_derived
 from stele.gateway.catalogue.expressions import Names, Query

@@ -16,7 +16,8 @@ from typing import BinaryIO, NamedTuple, cast
 
 import msgspec
 
-from stele.common.child_process import end, find_interpreter, receive, send, start
+from stele.common.child_process import find_interpreter
+from stele.common.piped_child import end, receive, send, start
 from stele.qldb.export.block import Block
 from stele.qldb.export.errors import ExportUnreadable
 from stele.qldb.export.listing import DataFile
