@@ -36,7 +36,6 @@ from stele.verify.timestamp_der import (
     TstInfo,
     as_granted,
 )
-from stele.verify.timestamp_pss import check_chain, check_signature
 
 TOKEN_SIZE_BYTES_MAX = 64 << 10
 AUTHORITIES_SIZE_BYTES_MAX = 1 << 20
@@ -194,6 +193,8 @@ def _verify_pss(
     authorities: Sequence[x509.Certificate],
 ) -> None:
     """Verify a timestamp's digests, RSASSA-PSS signature and certificates; rfc3161_client cannot."""
+    from stele.verify.timestamp_pss import check_chain, check_signature  # Few authorities use it.
+
     imprint = decoded.tst_info.message_imprint
     if imprint.message != hashlib.new(_digest(imprint.hash_algorithm).name, text.encode()).digest():
         raise ValueError("it is not for this checkpoint")
