@@ -181,6 +181,9 @@ def kubectl(arguments):
             for name in (each for each in names if each != "--wait=false"):
                 delete(name)
                 start(name, name)
+        case ["cp", source, target]:
+            name, path = target.split(":")
+            shutil.copyfile(source, f"/proc/{process_of(name)}/root{path}")
         case ["exec", name, "--", *command]:
             enter = ["nsenter", f"--target={process_of(name)}", "-m", "-p", "-n", "-r", "-w"]
             sys.exit(subprocess.call(enter + as_container(read(PODS / name / "spec"), command)))

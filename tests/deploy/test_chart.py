@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from importlib.metadata import files
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 import yaml  # type: ignore[import-untyped]
@@ -203,6 +204,33 @@ def test_the_backup_job_gets_public_keys_only(helm):
             render(helm, "backup.enabled=true", f"backup.recipients={wrong}")
 
 
+def test_the_archiver_has_the_pod_of_the_backup_job_and_does_not_count_as_a_node(helm):
+    shared = ("backup.place=s3://b/c", "backup.credentialsSecret=store", "backup.recipients={age1a}")
+    objects = render(helm, "backup.enabled=true", "archive.enabled=true", "monitoring.enabled=true", *shared)
+    pod = objects["Deployment", "bank-archive"]["spec"]["template"]
+    assert selecting(objects, pod) == [("Deployment", "bank-archive")]
+    expected = objects["CronJob", "bank-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    del expected["restartPolicy"]
+    expected["containers"][0] |= {"command": ["stele", "backup", "follow", "s3://b/c"], "resources": ANY}
+    assert pod["spec"] == expected
+
+
+def test_the_archiver_needs_no_backup_job_and_has_the_same_checks(helm):
+    assert not any(kind == "CronJob" for kind, _ in render(helm, "archive.enabled=true"))
+    assert not warned_of(helm, "archive.enabled=true", "archive.resources.limits.memory=2Gi")
+    assert warned_of(helm, "archive.enabled=true", "backup.place=/backups") == {"backup.place"}
+    with pytest.raises(subprocess.CalledProcessError):
+        render(helm, "archive.enabled=true", "backup.recipients={AGE-SECRET-KEY-1QQQ}")
+
+
+def test_the_command_of_the_archiver_parses(helm):
+    objects = render(helm, "archive.enabled=true", "backup.recipients={age1a}")
+    assert (
+        "s3://bucket/stele"
+        in arguments_of(objects["Deployment", "bank-archive"]["spec"]["template"]).values()
+    )
+
+
 def test_a_sink_is_scraped_and_does_not_count_as_a_node(helm):
     found = render(helm, "monitoring.enabled=true", *SINK)
     pod = found["StatefulSet", "bank-sink-lake"]["spec"]["template"]
@@ -325,13 +353,14 @@ def test_checkpoints_go_to_a_volume_or_a_bucket_and_never_into_the_pod(helm):
             render(helm, CHECKPOINTS[0], *wrong)
 
 
-def test_checkpoints_need_no_defaults_in_reused_values(helm, tmp_path):
+def test_checkpoints_and_the_archiver_need_no_defaults_in_reused_values(helm, tmp_path):
     """With --reuse-values, Helm replaces the chart's defaults by those of the installed chart."""
     chart = shutil.copytree(CHART, tmp_path / "chart")
     values = yaml.safe_load((chart / "values.yaml").read_text())
     del values["checkpoints"], values["compareResources"], values["postgres"], values["gateway"]
+    del values["archive"]
     (chart / "values.yaml").write_text(yaml.safe_dump(values))
-    for settings in ((), CHECKPOINTS):
+    for settings in ((), CHECKPOINTS, ("archive.enabled=true",)):
         assert render(helm, *settings, chart=chart) == render(helm, *settings)
 
 
@@ -359,6 +388,7 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
         helm,
         "maintenance={n1}",
         "backup.enabled=true",
+        "archive.enabled=true",
         *SINK,
         *SOURCE,
         *COMPARE,
@@ -374,7 +404,7 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
     }
     for spec in specs.values():
         spec["volumes"].append({"name": "data", "emptyDir": {}})  # Of volumeClaimTemplates.
-    for server in ("bank-postgres", "bank-receiver-audit"):
+    for server in ("bank-archive", "bank-postgres", "bank-receiver-audit"):
         specs[server] = found["Deployment", server]["spec"]["template"]["spec"]
     for job in ("bank-backup", "bank-checkpoints", "bank-source-lake-compare", "bank-rotate-audit"):
         specs[job] = found["CronJob", job]["spec"]["jobTemplate"]["spec"]["template"]["spec"]

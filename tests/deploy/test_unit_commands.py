@@ -24,6 +24,22 @@ def test_a_unit_passes_on_its_arguments(unit, variable, words, first_parameter):
     assert parsed(command.replace(f"${variable}", words).split(), variables)[first_parameter] == "audit"
 
 
+def test_the_archiver_has_the_settings_of_the_nightly_backup():
+    archiver, nightly = (
+        (ROOT / "deploy" / "systemd" / f"stele-{name}.service").read_text() for name in ("archive", "backup")
+    )
+    settings = re.compile(r"^(?!Description|Type|ExecStart)\w+=.*", re.MULTILINE)
+    assert set(settings.findall(nightly)) <= set(settings.findall(archiver))
+
+
+def test_the_command_of_the_archiver_parses():
+    text = (ROOT / "deploy" / "systemd" / "stele-archive.service").read_text()
+    (command,) = re.findall("^ExecStart=(.+)", text, re.MULTILINE)
+    assert (
+        "s3://bucket/stele" in parsed(command.replace("${PLACE}", "s3://bucket/stele").split(), {}).values()
+    )
+
+
 def test_no_unit_restarts_in_a_tight_loop():
     """Before version 254, systemd ignores RestartSteps."""
     texts = [each.read_text() for each in (ROOT / "deploy" / "systemd").glob("*.service")]

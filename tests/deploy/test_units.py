@@ -109,7 +109,7 @@ def removed(group: Path) -> bool:
 
 @pytest.mark.timeout(300)
 def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Host) -> None:
-    host.run("systemd-analyze verify steled@n0.service stele-backup.service stele-backup.timer")
+    host.run("systemd-analyze verify steled@n0.service stele-backup.{service,timer} stele-archive.service")
     host.run("useradd --system stele")
     host.run("steled init --out /etc/stele n0,zone-a,127.0.0.1; chown -R stele: /etc/stele")
 
@@ -143,6 +143,7 @@ def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Hos
         "the timer backs up",
     )
 
+    archive(host)
     save_checkpoints(host)
 
     copy = "books /var/lib/stele-sinks/lake/books"
@@ -159,6 +160,16 @@ def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Hos
     if (folder := postgres.programs()) is not None:
         follow_postgres(host, folder)
         serve_psql(host, folder)
+
+
+def archive(host: Host) -> None:
+    """With the files and the destination of the nightly backups."""
+    host.run("systemctl start stele-archive; stele document put books cars a {}")
+    stored = "find /var/lib/stele-backups/archive -type f"
+    eventually(lambda: host.ask(stored).stdout != "", "the archiver stores a segment")
+    host.run("systemctl stop stele-archive")
+    assert host.run("systemctl show -P Result stele-archive") == "success"
+    host.run("stele backup unfollow")
 
 
 def save_checkpoints(host: Host) -> None:

@@ -12,6 +12,7 @@ serviceAccountName:
 storage: {size, className}
 resources: &resources {requests, limits, claims}
 backup: {enabled, schedule, place, tokenSecret, recipients, credentialsSecret}
+archive: {enabled, resources: *resources}
 checkpoints: {enabled, schedule, place, claim, tokenSecret, credentialsSecret, timeoutSeconds, resources: *resources}
 monitoring: {enabled, tokenSecret}
 sinks:

@@ -34,6 +34,10 @@ backup:
   # Credentials of the object store, as environment variables.
   credentialsSecret: ""
 
+# `stele backup follow`, with the place, secrets and recipients of `backup`. It does not need backup.enabled.
+# It also takes resources. After you disable the archiver for good, run `stele backup unfollow`.
+archive: {enabled: false}
+
 # `stele checkpoint save` every hour. Give either `place` or `claim`, outside the control of the cluster's operator.
 # The job also takes schedule, timeoutSeconds and resources.
 checkpoints:

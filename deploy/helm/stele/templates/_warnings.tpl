@@ -17,7 +17,7 @@
 {{- define "stele.warnings" }}
 {{- include "stele.unknown" (dict "given" .Values "known" (.Files.Get "known-values.yaml" | fromYaml) "prefix" "") }}
 {{- $place := toString .Values.backup.place }}
-{{- if and .Values.backup.enabled (or (not (contains "://" $place)) (hasPrefix "file:" $place)) }}
+{{- if and (or .Values.backup.enabled (.Values.archive).enabled) (or (not (contains "://" $place)) (hasPrefix "file:" $place)) }}
 # WARNING: "backup.place" is a folder in the job's pod, so each backup is deleted with that pod. Give an object store's URL.
 {{- end }}
 {{- $names := list }}
