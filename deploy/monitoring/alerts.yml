@@ -207,6 +207,14 @@ groups:
         annotations:
           summary: "No job has reported a stored backup for more than a day"
           action: "Look at the backup timer or job, and at stele backup list. If the job succeeds, upgrade its client"
+      - alert: SteleArchiveBehind
+        # Only the leader has the gauge, so the range covers an election. `for` is longer, so one sample fires no alert.
+        expr: max by (job) (max_over_time(stele_archive_age_seconds[90s])) > 30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The archive of {{ $labels.job }} may lack the writes of the last {{ $value | humanizeDuration }}"
+          action: "Start stele-archive or the archiver's pod, and read its log. If you removed it on purpose, run stele backup unfollow"
       - alert: SteleCheckpointsNotSaved
         # The gauge is 0 in a cluster that saves none, and after a restart, so its past counts too.
         expr: time() - (max by (job) (max_over_time(stele_job_success_timestamp_seconds{kind="checkpoints"}[7d])) > 0) > 3 * 3600

@@ -83,6 +83,53 @@ tests:
             exp_annotations:
               summary: "The standby n3 may lack the writes of the last 3m 0s"
               action: "Check that it runs, and the network between the regions (docs/runbooks/region.md)"
+  - name: the archive falls behind, and stays one alert while the leader changes twice
+    interval: 15s
+    input_series:
+      # n0 and n1 overlap. n2 follows an election without samples, counts from 0, and sees the archiver return.
+      - {series: 'stele_archive_age_seconds{job="stele", instance="n0"}', values: "1x3 15+15x16 stale"}
+      - {series: 'stele_archive_age_seconds{job="stele", instance="n1"}', values: "_x20 255+15x4 stale"}
+      - {series: 'stele_archive_age_seconds{job="stele", instance="n2"}', values: "_x27 0+15x9 1x12"}
+      - {series: 'stele_archive_age_seconds{job="stele/brief", instance="n0"}', values: "1x11 45 1x36"}
+    alert_rule_test:
+      - {alertname: SteleArchiveBehind, eval_time: 3m, exp_alerts: []}
+      - alertname: SteleArchiveBehind
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele}
+            exp_annotations:
+              summary: "The archive of stele may lack the writes of the last 4m 15s"
+              action: "Start stele-archive or the archiver's pod, and read its log. If you removed it on purpose, run stele backup unfollow"
+      - alertname: SteleArchiveBehind
+        eval_time: 7m15s
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele}
+            exp_annotations:
+              summary: "The archive of stele may lack the writes of the last 5m 15s"
+              action: "Start stele-archive or the archiver's pod, and read its log. If you removed it on purpose, run stele backup unfollow"
+      - alertname: SteleArchiveBehind
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele}
+            exp_annotations:
+              summary: "The archive of stele may lack the writes of the last 1m 15s"
+              action: "Start stele-archive or the archiver's pod, and read its log. If you removed it on purpose, run stele backup unfollow"
+      - {alertname: SteleArchiveBehind, eval_time: 11m, exp_alerts: []}
+  - name: a gap in a current archive is an alarm of the leader
+    interval: 15s
+    input_series:
+      - {series: 'stele_archive_age_seconds{job="stele", instance="n0"}', values: "1x12"}
+      - {series: 'stele_alarms{job="stele", instance="n0"}', values: "1x12"}
+      - {series: 'stele_alarms{job="stele", instance="n1"}', values: "0x12"}
+    alert_rule_test:
+      - {alertname: SteleArchiveBehind, eval_time: 3m, exp_alerts: []}
+      - alertname: SteleAlarm
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: stele, instance: n0}
+            exp_annotations:
+              summary: "n0 has 1 alarms"
+              action: "GET /readyz lists them"
   - name: a second cluster, which has a leader and the same ledgers, hides nothing
     interval: 15s
     input_series:
