@@ -143,6 +143,7 @@ class Replica:
         """A newer leader that RaftCore has not seen, because its messages are queued behind a slow sync."""
         self._was_leader = False
         self._had_leader = False
+        self._archived_index: int | None = None
         self._stopped = False
 
     async def start(self) -> None:
@@ -151,6 +152,7 @@ class Replica:
             raise RuntimeError("a replica can be started only once")
         clock = self._clock or asyncio.get_running_loop().time
         core = self._new_core(log=DurableLog(self._log_store), clock=clock)
+        core.replication.archived(self._archived_index)
         self._driver = Driver(
             core,
             self._log_store,
@@ -311,6 +313,24 @@ class Replica:
         driver = self._running()
         driver.core.compaction.request(index)
         driver.schedule()
+
+    def archived(self, index: int | None) -> None:
+        """Sets up to which entry an archiver has stored the log; None if there is no archiver.
+
+        While this member leads, all members keep the later entries, within the limits for an absent member.
+        Each call counts as progress of the archiver. It may precede `start`.
+        """
+        self._archived_index = index
+        if self._driver is not None:
+            self._driver.core.replication.archived(index)
+
+    def records(self, first: int, last: int, size_bytes_max: int) -> list[bytes]:
+        """Records of the log from `first` on, up to `last` and within the size, but at least one.
+
+        `first` must not be below `status().first_index`. Raises LogCorrupt and ReplicaStopped.
+        """
+        log = self._running().core.state.log
+        return log.records(first, last=last, count_max=last - first + 1, size_bytes_max=size_bytes_max)
 
     def save_space(self, is_short: bool) -> None:
         """Sets whether the disk is too full to keep more of the log for members that lag."""

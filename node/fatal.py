@@ -114,7 +114,7 @@ def ending_of(error: BaseException, data_dir: Path) -> Ending:
                 f"if {data_dir / STORE} is an empty folder, remove it with rmdir. If the database was moved, "
                 "move it back. If it is lost and there are other voters, name them in peers and start the "
                 "node, which copies their data. A sole voter needs its standby, or "
-                f"`stele backup restore BACKUPS {data_dir}`. {BEGIN_ANEW_ADVICE} "
+                f"`steled restore`, or `stele backup restore BACKUPS {data_dir}`. {BEGIN_ANEW_ADVICE} "
                 '(docs/runbooks/damage.md, "The database is missing")',
             )
         if isinstance(cause, LeftBehind):

@@ -203,11 +203,18 @@ class Metrics:
         )
         for kind in get_args(JobKind):
             self.job_success.labels(kind)
+        self._base_s = 0.0
         self.slow_readers = Counter(
             "stele_http_slow_readers",
             "Connections ended because the client did not read its answers.",
             registry=self.registry,
         )
+
+    def base_stored(self, at_s: float) -> None:
+        """Count the archive's newest base as a stored backup. `at_s` is seconds since the epoch."""
+        if at_s > self._base_s:
+            self._base_s = at_s
+            self.job_success.labels("backup").set(at_s)
 
     def group(self, commands: int, size_bytes: int) -> None:
         self._group_commands.observe(commands)
@@ -509,6 +516,16 @@ def standby_reading(lags_s: dict[str, float]) -> Measurement:
         "Time since the standby was last known to hold every committed write.",
         ("peer",),
         [((member_id,), lag_s) for member_id, lag_s in lags_s.items()],
+    )
+
+
+def archive_reading(age_s: float | None) -> Measurement:
+    """The gauge of the archive's age. Only the leader of a cluster with an archiver has a value."""
+    return Measurement(
+        "stele_archive_age_seconds",
+        "Time since the archive was last known to hold every write. Only the leader reports it.",
+        (),
+        [] if age_s is None else [((), age_s)],
     )
 
 

@@ -87,6 +87,7 @@ from node.telemetry import (
     Measurement,
     Metrics,
     Readings,
+    archive_reading,
     attesters_reading,
     credential_readings,
     expiry_reading,
@@ -101,6 +102,8 @@ from node.tracing import Tracing
 from node.trust.signing import Signing
 from node.trust.timestamping import Timestamping, Timestamps
 from node.trust.witnessing import Witnessing, read_witnesses
+from node.upkeep.archive_segments import Segments
+from node.upkeep.archiver import Archiver
 from node.upkeep.attachment_cleanup import AttachmentCleanup
 from node.upkeep.backdating import Backdating
 from node.upkeep.certificate_expiry import CertificateExpiry
@@ -255,6 +258,10 @@ class Services:
         self.standby_lag = StandbyLag(replica)
         replica.on_notice(self.standby_lag.take)
         replica.on_membership(lambda membership: self.standby_lag.membership_changed.set())
+        self.archiver = Archiver(store, replica, self.committer, self.reads, self.stamps)
+        self.machine.on_applied(self.archiver.applied)
+        replica.on_leadership(self.archiver.leadership)
+        self.segments = Segments(store, replica, self.signing)
         self.scrubbing = Scrubbing(
             store, self.signing.checkpoints, rows_per_s=config.scrub_rows_per_s, data_dir=config.data_dir
         )
@@ -343,6 +350,7 @@ class Services:
             self.provider,
             self.expiry_pause,
             self.leader_reach,
+            self.archiver,
         )
         self.streams = ChangeStreams(
             config, self.machine, replica, self.health, self.views, self.metrics, SharedEvents(), gate
@@ -351,7 +359,7 @@ class Services:
         self.transactions = OpenTransactions(self.sessions, self.writer, gate)
         self.loads = Loads(self.writer, self.metrics, self.bodies, gate, self.denials)
         self.qldb_imports = QldbImports()
-        self.erasure_progress = Progress(config, store, replica, forwarder, self.erasing)
+        self.erasure_progress = Progress(config, store, replica, forwarder, self.erasing, self.archiver)
         self.key_holders = KeyHolders(config, replica, forwarder, self.signing)
         self.backups = BackupsRunning(self.metrics)
         self.completeness = Completeness(config, gate, leaders_view, replica, store)
@@ -413,6 +421,7 @@ class Services:
             self.replica, self.committer, self.sessions, self.scrubbing, self.disk_space, self.clocks
         )
         yield standby_reading(self.standby_lag.lags_s())
+        yield archive_reading(self.archiver.age_s())
         yield from store_readings(self.store, self.signing.cosigning)
         yield attesters_reading(len(self.witnessing.key_ids), has_timestamps=bool(self.config.timestamp_url))
         yield series_reading(self.store, self.clocks.now_us())

@@ -53,6 +53,8 @@ class Replication:
         self.progress: dict[str, Progress] = {}
         self._lagging: set[str] = set()
         """The followers whose stores have a backlog."""
+        self._archived_index: int | None = None
+        self._archived_at = -math.inf
 
     # Followers.
 
@@ -84,6 +86,10 @@ class Replication:
             self._send_to(peer_id, self._clock(), heartbeat=True)  # Tells it that its removal is committed.
             del self.progress[peer_id]
             self._lagging.discard(peer_id)
+
+    def archived(self, index: int | None) -> None:
+        """Keeps the entries after `index` for an archiver, as for a follower. None: there is no archiver."""
+        self._archived_index, self._archived_at = index, self._clock()
 
     # Commit.
 
@@ -158,6 +164,8 @@ class Replication:
             self._advance_snapshots()
             self._pin()
         held_by_all = self._log.synced_index
+        if self._archived_index is not None:
+            held_by_all = min(held_by_all, self._archived_index)
         for each in self.progress.values():
             held_by_all = min(held_by_all, each.match_index)
         state.retain_index = max(state.retain_index, held_by_all)
@@ -430,13 +438,15 @@ class Replication:
         return progress.match_index if progress.recovering and self._answers(progress) else None
 
     def needed_index(self, last: int) -> int:
-        """The lowest log index that a recently active follower still needs, capped at `last`."""
+        """The lowest log index that a recently active follower or archiver needs, capped at `last`."""
         since = self._clock() - limits.SNAPSHOT_ABANDONED_S
         awaited = [
             each.match_index
             for each in self.progress.values()
             if each.stream is None and max(each.heard_at, each.added_at) > since
         ]
+        if self._archived_index is not None and self._archived_at > since and self._state.leads:
+            awaited.append(self._archived_index)
         return min([*awaited, last])
 
 

@@ -107,8 +107,7 @@ def _next_steps(new: Sequence[Peer], out: Path, config_dir: Path, is_first: bool
             files = f"ca.pem, log-key.pem, {node.id}.pem, {node.id}-key.pem and {node.id}.toml"
             lines.append(f"    copy {files} to {config_dir}, owned by the node's user")
         if restores:
-            lines.append("    stele backup restore BACKUPS DATA_DIR")
-            lines.append(f"    steled recover --config {config} --reason REASON")
+            lines.append(f"    steled restore BACKUPS --config {config} --policy POLICY --reason REASON")
         lines.append(f"    steled serve --config {config}")
     if is_first:
         token = "OLD_ADMIN_TOKEN_FILE" if restores else shlex.quote(str(out / "admin.token"))

@@ -42,6 +42,10 @@ COMMANDS = {
         "checking:repair",
         "Set aside the damaged database of a stopped node, so that it gets a new one.",
     ),
+    "restore": (
+        "restore_command:restore_app",
+        "Make a new cluster of one node from an archive or a backup, after all nodes were lost.",
+    ),
     "recover": (
         "recover_command:recover_app",
         "Make a new cluster of one stopped node, after a majority was lost permanently.",

@@ -19,7 +19,7 @@ from node.config import Config
 from node.fatal import REBUILD_ADVICE
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from node.upkeep.log_rebuild import rebuilt_store
-from node.upkeep.recovery import NotRecovered, recover
+from node.upkeep.recovery import NotRecovered, Rebuilt, Recovery, recover
 from stele.hardware import HardwareKeyError
 from storage.check import fsck
 from storage.check.findings import SYNC_MARK_PLACE, Progress
@@ -42,7 +42,7 @@ def recover_cluster(
 ) -> int:
     """Make a new cluster of one stopped node, after a majority was lost permanently.
 
-    The data is that of a surviving node or standby, or of a backup (stele backup restore). Data of another
+    The data is that of a surviving node or standby, or of a backup (prefer steled restore). Data of another
     node is verified first. Data that only lost nodes had is lost; the journal and its proofs continue. The
     lost members must never run again, but keep their data until you have repeated the writes that only they
     have. Afterwards, start the node and add other nodes. Nothing expires until you have placed the lost holds
@@ -96,8 +96,14 @@ def recover_cluster(
         return fail(f"{error}. {advice}", EXIT_FAILED)
     except (StorageError, ConsensusError, HardwareKeyError, OSError) as error:
         return fail(str(error), EXIT_FAILED)
+    print_recovery(settings.node_id, done, rebuilt)
+    return EXIT_OK
+
+
+def print_recovery(node_id: str, done: Recovery, rebuilt: Rebuilt | None = None) -> None:
+    """Print the result of a recovery, and what the operator must do next."""
     lost = f"without {', '.join(done.lost)}" if done.lost else "as before"
-    sys.stdout.write(f"{settings.node_id} is now a cluster of its own, {lost}; start it and add nodes\n")
+    sys.stdout.write(f"{node_id} is now a cluster of its own, {lost}; start it and add nodes\n")
     for ledger, seq in done.shared.items():
         sys.stdout.write(f"{ledger}: the last block shared with the former cluster is {seq}\n")
     if done.shared and done.has_unapplied:
@@ -133,7 +139,6 @@ def recover_cluster(
         )
     if done.log_key_reset:
         sys.stdout.write("the log has the new key in log_key_file; give clients a new trust policy\n")
-    return EXIT_OK
 
 
 def _first_fault(data_dir: Path, show: Progress, unchecked: tuple[str, ...]) -> str | None:

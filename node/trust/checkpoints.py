@@ -259,6 +259,10 @@ class Checkpoints:
             if (number, size) not in self._on_the_way
         ]
 
+    def durable_note(self, number: int, size: int) -> str | None:
+        """The checkpoint of a ledger's `size` blocks, without cosignatures; None until it is on disk."""
+        return None if (number, size) in self._on_the_way else self._store.checkpoints.note(number, size)
+
     def _with_cosignatures(self, number: int, size: int) -> str:
         rows = self._store.checkpoints
         note = rows.note(number, size) or ""

@@ -25,7 +25,7 @@ from node.trust.keys.log_key_reset import check_log_key
 from node.trust.keys.signing_keys import CosignerKeys
 from node.upkeep.expiry_pause import PAUSES_TABLE, WHOLE_CLUSTER, pausing
 from node.upkeep.membership import probe_members, with_addresses
-from node.upkeep.restored import note_unstarted, rejoin_if_restored
+from node.upkeep.restored import RESTORE_RECORD, note_unstarted, rejoin_if_restored
 from node.upkeep.retention_expiry import check_time
 from node.upkeep.store_watch import check_store_not_lost
 from stele.backup.mark import RESTORE_MARK
@@ -114,13 +114,7 @@ def recover(
     and recovered in place of the node's database. Raises NotRecovered, StorageError, ConsensusError,
     SigningKeyInvalid, HardwareKeyError and OSError.
     """
-    if not reason.strip():
-        raise NotRecovered("reason: say why the recovery is necessary; the journal records it")
-    own = next((peer for peer in config.peers if peer.id == config.node_id), None)
-    if own is None:
-        raise NotRecovered(
-            f"peers: name this node, {config.node_id}, with the addresses where others reach it"
-        )
+    own = check_request(config, reason)
     data_dir = config.data_dir if rebuilt is None else rebuilt.data_dir
     check_has_database(data_dir)
     note_unstarted(data_dir)
@@ -196,6 +190,18 @@ def recover(
     )
 
 
+def check_request(config: Config, reason: str) -> Peer:
+    """Return this node's entry in `peers`. Raises NotRecovered if that or the reason is missing."""
+    if not reason.strip():
+        raise NotRecovered("reason: say why the recovery is necessary; the journal records it")
+    own = next((peer for peer in config.peers if peer.id == config.node_id), None)
+    if own is None:
+        raise NotRecovered(
+            f"peers: name this node, {config.node_id}, with the addresses where others reach it"
+        )
+    return own
+
+
 def _counted_columns(store: Store) -> Iterator[str]:
     """The serial and identity columns of all tables, as "ledger/table.column"."""
     for ledger, state in sorted(store.machine.ledgers.items()):
@@ -208,7 +214,7 @@ def check_has_database(data_dir: Path) -> None:
     """Check that `data_dir` has a database. Raises NotAStore and RestoreUnfinished."""
     if not directory.holds_database(data_dir):
         raise NotAStore(
-            f"data_dir: {data_dir} has no database: restore a backup first (stele backup restore). If the "
+            f"data_dir: {data_dir} has no database: run steled restore instead. If the "
             "database was moved, move it back instead"
         )
 
@@ -260,12 +266,18 @@ def open_store(config: Config, progress: Progress) -> Store:
     """
     check_store_not_lost(config)
     rejoin_if_restored(config, progress)
+    store = _open_own(config, progress)
+    (config.data_dir / directory.STORE / RESTORE_RECORD).unlink(missing_ok=True)
+    return store
+
+
+def _open_own(config: Config, progress: Progress) -> Store:
     cache_sizes = CacheSizes.within(config.cache_mib)
     if not config.is_restored:
         return Store.open(config.data_dir, progress=progress, cache_sizes=cache_sizes)
     missing = ConfigInvalid(
-        f"join: {config.data_dir} has no data of {config.node_id}, and peers names no other node. Run stele "
-        "backup restore and steled recover first; to join a running cluster, name its members in peers"
+        f"join: {config.data_dir} has no data of {config.node_id}, and peers names no other node. Run "
+        "steled restore first; to join a running cluster, name its members in peers"
     )
     if not directory.holds_database(config.data_dir):
         raise missing
@@ -289,7 +301,7 @@ def _members_of(config: Config, store: Store) -> Membership:
     except InvariantBroken as error:
         raise NotRecovered(
             f"data_dir: {config.data_dir / directory.STORE} is an empty database: move it away, and restore "
-            "a backup (stele backup restore)"
+            "a backup (steled restore)"
         ) from error
 
 

@@ -22,6 +22,9 @@ from storage.errors import RecoveryNeeded
 from storage.store import Store
 from storage.versions.format_upgrade import Progress
 
+RESTORE_RECORD = "RESTORE-RECORD"
+"""A file in the database's folder that lets `steled restore` be repeated. The node's start deletes it."""
+
 _log = structlog.get_logger("node")
 
 

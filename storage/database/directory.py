@@ -11,7 +11,7 @@
     completing/   a copy of store/ that gets the received rows; on a node without data, the received copy
     next/         the completed copy, which replaces store/ when the store is opened
     former/       a database that was replaced, being deleted
-    restoring/    the part of a backup that `stele backup restore` has written
+    restoring/    the part of a backup that `steled restore` or `stele backup restore` has written
     damaged-…/    a database that was set aside (`set_aside`), with the time; never deleted automatically
     kept-…/       the same for a database that may have writes which the cluster lacks
     found-…/      an operator's files that were in backup/ or checkpoint/; never deleted automatically
@@ -208,8 +208,8 @@ def holds_database(path: Path) -> bool:
         return True
     if (path / RESTORING).exists():
         raise RestoreUnfinished(
-            f"{path / RESTORING} remains from an unfinished restore: repeat stele backup restore, or "
-            "delete this folder if the node needs no backup"
+            f"{path / RESTORING} remains from an unfinished restore: repeat stele backup restore or steled "
+            "restore, or delete this folder if the node needs no backup"
         )
     return False
 

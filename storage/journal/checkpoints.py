@@ -6,12 +6,16 @@ any signature over it leaves the node (docs/internals/decisions.md).
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator
-from itertools import groupby
+from itertools import groupby, islice
 from typing import NamedTuple
 
 from storage import keys, rows
 from storage.database.disk import Disk
+
+_RECENT_MAX = 16_384
+"""The number of the newest cosignatures whose checkpoints `cosigned_since` remembers."""
 
 
 class Cosignature(NamedTuple):
@@ -43,6 +47,9 @@ class CheckpointRows:
 
     def __init__(self, disk: Disk) -> None:
         self._disk = disk
+        self._recent: deque[tuple[int, int]] = deque(maxlen=_RECENT_MAX)
+        self.cosignatures_kept = 0
+        """The number of cosignatures that were stored since the store was opened."""
 
     def keep(self, checkpoints: Iterable[tuple[int, int, str]], *, sync: bool = True) -> None:
         """Stores checkpoints, each as (number, size, note signed by the log).
@@ -71,11 +78,15 @@ class CheckpointRows:
 
     def newest_first(self, number: int) -> Iterator[str]:
         """All checkpoints of a ledger, each with its cosignatures. Reads only as much as is iterated over."""
+        for size, note in self.descending(number):
+            yield note + "".join(each.line for each in self.cosignatures(number, size))
+
+    def descending(self, number: int) -> Iterator[tuple[int, str]]:
+        """(size, note) of all checkpoints of a ledger, largest first."""
         start = keys.of_ledger(b"K", number)
         row = self._disk.last(start, keys.end_of(start))
         while row is not None:
-            cosignatures = self.cosignatures(number, keys.size_of(row[0]))
-            yield row[1].decode() + "".join(each.line for each in cosignatures)
+            yield keys.size_of(row[0]), row[1].decode()
             row = self._disk.last(start, row[0])
 
     def keep_cosignatures(self, cosignatures: Iterable[Cosignature]) -> None:
@@ -84,7 +95,14 @@ class CheckpointRows:
         for each in cosignatures:
             key = keys.cosignature(each.number, each.size, each.key_id, each.name)
             batch.put(key, each.line.encode())
+            self._recent.append((each.number, each.size))
+            self.cosignatures_kept += 1
         self._disk.write(batch)
+
+    def cosigned_since(self, kept: int) -> set[tuple[int, int]] | None:
+        """(number, size) of the checkpoints cosigned since `cosignatures_kept` was `kept`, if known."""
+        count = self.cosignatures_kept - kept
+        return set(islice(reversed(self._recent), count)) if 0 <= count <= len(self._recent) else None
 
     def cosignatures(self, number: int, size: int) -> list[Cosignature]:
         """The stored cosignatures of the checkpoint of `size` blocks, sorted by cosigner name."""

@@ -26,7 +26,8 @@ from node.config import Config
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.telemetry import Metrics
-from stele.wire.cluster import DatabaseFile, DatabaseHead, JournalComparison, JournalEnd
+from node.upkeep.archive_segments import journal_ends
+from stele.wire.cluster import DatabaseFile, DatabaseHead, JournalComparison
 from storage import keys
 from storage.errors import DiskSpaceShort
 from storage.limits import LEDGERS_MAX
@@ -228,9 +229,5 @@ async def compare_journals(
             return earlier.number < next_number
         return earlier.size <= state.size and state.tree.root(earlier.size).hex() == earlier.root
 
-    ends = [
-        JournalEnd(each.number, each.size, each.tree.root(each.size).hex())
-        for each in states.values()
-        if not each.row.importing
-    ]
+    ends = list(journal_ends(each for each in states.values() if not each.row.importing))
     return answer_struct(JournalComparison(ends, all(map(is_continued, asked.journals))))

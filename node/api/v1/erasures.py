@@ -22,6 +22,7 @@ from node.config import Config
 from node.problems import Problem
 from node.service.views import Views
 from node.service.writer import Writer, committed, refusal
+from node.upkeep.archiver import ARCHIVER, Archiver
 from node.upkeep.attachment_cleanup import paced
 from node.upkeep.erasing import Erasing
 from stele.format.block import parse_header
@@ -60,6 +61,7 @@ class Progress:
     replica: Replica
     forwarder: Forwarder
     erasing: Erasing
+    archiver: Archiver
 
     async def describe(self, ledger: str, seq: int) -> Erasure:
         """Describe an erasure, with the progress of all nodes.
@@ -84,6 +86,7 @@ class Progress:
             at=datetime_of(header.at_us),
             complete=all(replica.complete for replica in replicas),
             replicas=replicas,
+            archived=any(each.archived for each in replicas) if self.archiver.is_registered else None,
         )
 
     async def _progress_of_node(self, node_id: str, ledger: str, seq: int) -> ErasureReplica:
@@ -108,6 +111,11 @@ class Progress:
         if info.size <= seq:
             return ErasureReplica(id=node_id, complete=False, waiting_for="block")
         found = self._erasure(ledger, seq)
+        progress = await self._cleared(ledger, seq, found)
+        return msgspec.structs.replace(progress, archived=self.archiver.holds(found.raft_index))
+
+    async def _cleared(self, ledger: str, seq: int, found: ErasureInfo) -> ErasureReplica:
+        node_id = self.config.node_id
         if not found.completed_at:
             return self._clearing(found.raft_index)
         files_at = await self._files_cleared_at(ledger, seq)
@@ -121,12 +129,15 @@ class Progress:
     def _clearing(self, raft_index: int) -> ErasureReplica:
         until_us = self.erasing.paused_until_us()
         paused_until = None if until_us is None else datetime_of(until_us)
+        waiting_for, awaited = self.erasing.waiting_for(raft_index), self.erasing.awaited_ids(raft_index)
+        if waiting_for == "log" and self.archiver.lacks(raft_index + 1):
+            awaited.append(ARCHIVER)
         return ErasureReplica(
             id=self.config.node_id,
             complete=False,
-            waiting_for=self.erasing.waiting_for(raft_index),
+            waiting_for=waiting_for,
             paused_until=paused_until,
-            awaited_members=tuple(self.erasing.awaited_ids(raft_index)) or None,
+            awaited_members=tuple(awaited) or None,
         )
 
     async def _files_cleared_at(self, ledger: str, seq: int) -> int | None:

@@ -30,6 +30,7 @@ from node.problems import Problem
 from node.telemetry import Metrics
 from node.trust.signing import Signing
 from node.trust.timestamping import Timestamping
+from node.upkeep.archiver import Archiver
 from node.upkeep.certificate_expiry import CertificateExpiry
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
@@ -97,6 +98,7 @@ class Health:
     provider: Provider
     expiry_pause: ExpiryPause
     leader_reach: LeaderReach
+    archiver: Archiver
     draining = False
     """Whether the node is shutting down."""
 
@@ -168,6 +170,8 @@ class Health:
             "former-database": _unused_databases(self.config),
             "import-unfinished": _unfinished_imports(self.store),
             "expiry-paused": self.expiry_pause.alarms(),
+            "archive-behind": [self.archiver.lag_alarm()],
+            "archive-gap": [self.archiver.gap_alarm()],
             "member-forgot": _forgetful_members(self.replica),
             "other-cluster": _other_clusters(self.replica),
             "clock-off": [self.clocks.alarm()],

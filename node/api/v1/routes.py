@@ -8,6 +8,7 @@ from node.api.v1 import (
     acts,
     approval_rules,
     approvals,
+    archive,
     attachments,
     backups,
     batches,
@@ -73,6 +74,7 @@ ROUTES: tuple[Route, ...] = (
     *keys.ROUTES,
     *access.ROUTES,
     *backups.ROUTES,
+    *archive.ROUTES,
     *jobs.ROUTES,
     *operations.ROUTES,
 )

@@ -75,13 +75,15 @@ class Copying:
         recipients: Recipients | None = None,
         reuse_days: float | None = None,
         recent: Sequence[Backup] = (),
+        only_adds: bool = False,
     ) -> None:
         """Prepare to copy a node's database files into a backup repository.
 
         `client` must use one node only, because each node has its own database. Files that were stored more
         than `reuse_days` ago are copied again. A file that differs from its copy in a `recent` backup is
-        refused.
+        refused. With `only_adds`, no stored file is replaced or deleted.
         """
+        self._only_adds = only_adds
         self._recent = recent
         self._reuse_days = reuse_days
         self._client = client
@@ -106,7 +108,8 @@ class Copying:
         try:
             return await self._run(earlier)
         except BaseException:
-            self._discard()
+            if not self._only_adds:
+                self._discard()
             raise
 
     def _discard(self) -> None:
@@ -147,7 +150,7 @@ class Copying:
                 raise ServerFailed(f"{head.node} sent an invalid file name: {path!r}")
         if head.database != self._database:
             self._database, self._known = head.database, {}
-        if not self._recipients:  # An encrypted file has a new path, so it replaces none.
+        if not (self._recipients or self._only_adds):  # A file with a tag has a new path, and replaces none.
             sent = {file_path(head.database, each.name, each.modified_us) for each in head.files if each.sent}
             unknown = sent - self._hashes.keys() - self._looked_up
             self._hashes |= await asyncio.to_thread(self._repository.stored_hashes, head.database, unknown)
@@ -174,6 +177,8 @@ class Copying:
     async def _keep(self, copy: DatabaseCopy, file: DatabaseFile, total: int) -> BackupFile:
         tag, hashed = secrets.token_hex(8) if self._recipients else "", hashlib.sha256()
         path = file_path(self._database, file.name, file.modified_us, tag)
+        plain_tag = secrets.token_hex(8) if self._only_adds and not tag else UNSET
+        path += f".{plain_tag}" if plain_tag else ""
         earlier_hash = self._hashes.get(file_path(self._database, file.name, file.modified_us))
         # Not open_writer_async: after a failure, its threads can abort the process while it exits.
         with ExitStack() as opened:
@@ -201,7 +206,7 @@ class Copying:
                 self._encrypted_paths.append(path)
             await self._store(path, opened.pop_all().close)
         stored = Ciphertext(tag, encrypted.size_bytes, encrypted.hashed.hexdigest()) if encrypted else UNSET
-        return BackupFile(file.name, file.size_bytes, file.modified_us, hashed.hexdigest(), stored)
+        return BackupFile(file.name, file.size_bytes, file.modified_us, hashed.hexdigest(), stored, plain_tag)
 
     async def _store(self, path: str, write: Callable[..., object], *arguments: bytes) -> None:
         """Run a blocking write. Raises RepositoryFailed, so that it is not taken for a disconnect."""

@@ -66,7 +66,7 @@ _is_lineage = re.compile(f"{_LINEAGE}/({_ID})[.]json").fullmatch
 _UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _NAME = "[0-9]{6,20}[.](sst|log|blob)|(MANIFEST|OPTIONS)-[0-9]{6,20}|CURRENT|IDENTITY|rocksdict-config[.]json"
 _TAG = "[0-9a-f]{16}"
-_FILE = f"{_FILES}/{_UUID}/({_NAME})--?[0-9]+([.]{_TAG}[.]age)?"
+_FILE = f"{_FILES}/{_UUID}/({_NAME})--?[0-9]+([.]{_TAG}([.]age)?)?"
 is_database_file = re.compile(_FILE).fullmatch
 """Matches the paths of the files that backups store. No other file may be written or deleted."""
 _is_staged = re.compile(f"({_FILE}|{_BACKUPS}/{_ID}([.]age)?[.]json)#[0-9]+").fullmatch
@@ -104,13 +104,17 @@ class Ciphertext(msgspec.Struct, frozen=True):
 
 
 class BackupFile(msgspec.Struct, frozen=True):
-    """A file of a database. `modified_us` is microseconds since the epoch."""
+    """A file of a database. `modified_us` is microseconds since the epoch.
+
+    A plain file of a base backup has a random `tag` in its path, so that it replaces no stored file.
+    """
 
     name: FileName
     size_bytes: int
     modified_us: int
     sha256: str
     encrypted: Ciphertext | UnsetType = UNSET
+    tag: Annotated[str, Meta(pattern=f"^{_TAG}$")] | UnsetType = UNSET
 
     @property
     def stored(self) -> BackupFile | Ciphertext:
@@ -163,12 +167,24 @@ class Origin(NamedTuple):
         return self.cluster == other.cluster and (self.id == other.id or not (self.id and other.id))
 
 
+class ChainLink(msgspec.Struct, frozen=True):
+    """Makes a backup a base of the archive's `chain`, which can restore the times from `at_us` on.
+
+    `continues` has, by the id of an earlier chain, a time up to which the base has all writes of that chain.
+    """
+
+    chain: str
+    at_us: Annotated[int, Meta(ge=1, lt=10**16)]
+    continues: dict[str, int]
+
+
 class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The manifest of a backup.
 
     `applied_index` is the last Raft log entry applied to it. `recoveries` are the keys of the documents that
     `steled recover` has written. `sha256` covers all other members. Earlier versions wrote neither
     these nor `cluster_id`. Only an encrypted backup has `encrypted_for`, the public keys of its recipients.
+    Only a base of an archive has `link`, which makes releases before 0.7.0 refuse it.
     """
 
     format: str = FORMAT
@@ -180,6 +196,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     database: Annotated[str, Meta(pattern="^[A-Za-z0-9-]{1,64}$")]
     applied_index: int
     encrypted_for: tuple[str, ...] | UnsetType = UNSET
+    link: ChainLink | UnsetType = UNSET
     files: Sequence[BackupFile]
     sha256: str = ""
 
@@ -202,8 +219,9 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return sum(each.size_bytes for each in self.files)
 
     def path_of(self, file: BackupFile) -> str:
-        return file_path(
-            self.database, file.name, file.modified_us, file.encrypted.tag if file.encrypted else ""
+        tag = file.encrypted.tag if file.encrypted else ""
+        return file_path(self.database, file.name, file.modified_us, tag) + (
+            f".{file.tag}" if file.tag else ""
         )
 
 
@@ -314,7 +332,8 @@ def id_at(moment: datetime) -> str:
     return f"{moment:%Y%m%dT%H%M%S.%f}"[:-3] + "Z"
 
 
-def _time_of(backup_id: str) -> datetime:
+def time_of(backup_id: str) -> datetime:
+    """When the backup with this id was made."""
     return datetime.strptime(backup_id, "%Y%m%dT%H%M%S.%fZ").replace(tzinfo=UTC)
 
 
@@ -356,12 +375,12 @@ class Repository:
         except (BaseError, OSError, ValueError) as error:
             raise self.failure(error) from error
         # A file:// URL is a directory, too.
-        self._root = Path(self.store.prefix or "/") if isinstance(self.store, LocalStore) else None
+        self.root = Path(self.store.prefix or "/") if isinstance(self.store, LocalStore) else None
 
     def _list(self, folder: str) -> Iterator[StoredFile]:
         """The files below a folder, except links. Raises BaseError and OSError."""
-        if self._root:
-            return list_files(self._root, folder)
+        if self.root:
+            return list_files(self.root, folder)
         return (
             StoredFile(each["path"], each["size"], each["last_modified"].timestamp())
             for page in obstore.list(self.store, folder)
@@ -380,8 +399,8 @@ class Repository:
 
         folder = f"{_FILES}/{database}"
         try:
-            if self._root:
-                return list(find_files(self._root, folder, paths))
+            if self.root:
+                return list(find_files(self.root, folder, paths))
             try:
                 with ThreadPoolExecutor(_REQUESTS_MAX) as threads:
                     return list(filter(None, threads.map(find, paths)))
@@ -392,9 +411,9 @@ class Repository:
 
     def _delete(self, paths: list[str]) -> None:
         """Delete files without following links. Raises BaseError and OSError."""
-        if self._root:
+        if self.root:
             for path in paths:
-                delete_file(self._root, path)
+                delete_file(self.root, path)
         elif paths:
             try:
                 obstore.delete(self.store, paths)
@@ -418,7 +437,7 @@ class Repository:
 
     def writer(self, path: str) -> AbstractContextManager[BinaryIO | WritableFile]:
         """A file that replaces `path` when it is closed. Raises BaseError and OSError."""
-        return replace_file(self._root, path) if self._root else open_writer(self.store, path)
+        return replace_file(self.root, path) if self.root else open_writer(self.store, path)
 
     def failure(self, error: Exception, path: str = "") -> RepositoryFailed:
         """Convert an error of the store to RepositoryFailed or RepositoryUnreachable."""
@@ -617,7 +636,7 @@ class Repository:
 
         Each object is probed, because its metadata does not show whether it is in archive storage.
         """
-        if self._root:
+        if self.root:
             return present
         try:
             with ThreadPoolExecutor(_REQUESTS_MAX) as threads:
@@ -678,7 +697,7 @@ class Repository:
         others = self.manifests()
         newest = max(others, default="")
         if backup.id <= newest:
-            backup = msgspec.structs.replace(backup, id=id_at(_time_of(newest) + timedelta(milliseconds=1)))
+            backup = msgspec.structs.replace(backup, id=id_at(time_of(newest) + timedelta(milliseconds=1)))
         backup = backup.with_hash()
         self._check_kept(backup)
         path = backup.manifest_path
@@ -686,8 +705,8 @@ class Repository:
             if self._is_local:
                 os.sync()  # After a power failure, no manifest may name files that were not written.
             manifest = msgspec.json.format(msgspec.json.encode(backup), indent=1)
-            if self._root:
-                with suppress(FileNotFoundError), open_folder(self._root, _BACKUPS):
+            if self.root:
+                with suppress(FileNotFoundError), open_folder(self.root, _BACKUPS):
                     pass  # This refuses a link, which obstore would follow.
             if backup.recipients and not all(each.is_encrypted for each in others.values()):
                 self._create(_manifest_path(backup.id, is_encrypted=False), _NOTICE)

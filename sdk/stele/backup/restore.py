@@ -5,6 +5,7 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
+import shutil
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -160,8 +161,11 @@ def _lock(folder: int, part: Path) -> None:
 
 
 def _empty(folder: int) -> None:
-    for name in os.listdir(folder):
-        os.unlink(name, dir_fd=folder)
+    for each in list(os.scandir(folder)):
+        if each.is_dir(follow_symlinks=False):  # `steled restore` works in a subfolder.
+            shutil.rmtree(each.name, dir_fd=folder)
+        else:
+            os.unlink(each.name, dir_fd=folder)
 
 
 def _write(content: _Content, backup: Backup, folder: int, progress: Callable[[int], None]) -> None:

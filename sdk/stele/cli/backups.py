@@ -3,56 +3,49 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import re
-from collections.abc import Callable, Iterator, Mapping, Set
-from contextlib import contextmanager
-from datetime import UTC, datetime
-from functools import partial, reduce
+from collections.abc import Callable, Mapping, Set
+from datetime import UTC, datetime, timedelta
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-import msgspec
 from cyclopts import App, Parameter
 from cyclopts.validators import Number
-from obstore.exceptions import PermissionDeniedError
 
-from stele.backup.create import Copying
 from stele.backup.earlier import EarlierBackups
 from stele.backup.histories import History, compared, histories_of, record_divergence, to_keep
 from stele.backup.repository import (
     Backup,
-    BackupArchived,
     BackupInvalid,
     Lineage,
-    Origin,
     Repository,
     RepositoryFailed,
-    RepositoryUnreachable,
     by_origin,
-    generation,
-    id_at,
     mixed,
+    time_of,
     with_less,
 )
-from stele.backup.restore import NotEmpty, NotWritten, SharedFiles, restore
+from stele.backup.restore import restore
+from stele.cli.archives import (
+    archive_in,
+    follow,
+    list_archive,
+    plan_pruning,
+    unfollow,
+    verify_archive,
+)
+from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, recipients_of
+from stele.cli.backup_places import bytes_of, check_successors, opened, private_files, verify_files
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
 from stele.cli.encryption import IdentityFiles, RecipientTexts
 from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import InputError, UsageError, complain
-from stele.cli.member_addresses import with_reachable_addresses
-from stele.cli.progress import progress_bar
 from stele.client import (
-    BlockingClient,
-    ClusterStatus,
     MemberStatus,
-    NotFound,
     SteleError,
-    Unavailable,
-    VerificationFailed,
 )
 from stele.common.object_store import versioning_warning
-from stele.encryption import Identities, Recipients
+from stele.encryption import Identities
 from stele.format.wording import plural
 
 COLUMNS = ("id", "cluster", "cluster_id", "node", "size_bytes", "applied_index")
@@ -60,39 +53,14 @@ COLUMNS = ("id", "cluster", "cluster_id", "node", "size_bytes", "applied_index")
 backup_app = App(
     name="backup",
     help="Back up the cluster, and restore backups.\n\n"
-    "To test that a backup can be restored, and is genuine, run steled check-backup.",
+    "To restore a lost cluster, run steled restore. To test that a backup can be restored, and is genuine, "
+    "run steled check-backup.",
 )
+backup_app.command(follow)
+backup_app.command(unfollow)
 
-_RECIPIENTS_VARIABLE = "STELE_BACKUP_RECIPIENTS"
+_KEEP_DAYS_MAX = 365_000
 _ID_HELP = "Its id, from stele backup list; by default "
-
-
-@contextmanager
-def _opened(place: str, *, create: bool = False) -> Iterator[Repository]:
-    """Open the backup repository at `place`. On exit, print which backups are unreadable."""
-    try:
-        repository = Repository(place, create=create)
-        try:
-            yield repository
-        finally:
-            for why in repository.unreadable.values():
-                complain(why)
-    except RepositoryUnreachable as error:
-        raise Unavailable(str(error)) from error
-    except (RepositoryFailed, NotEmpty, NotWritten, BackupArchived) as error:
-        raise InputError(str(error)) from error
-    except BackupInvalid as error:
-        raise VerificationFailed(f"{place}: {error}") from error
-
-
-@contextmanager
-def _private_files() -> Iterator[None]:
-    """Create files for their owner only. obstore has no parameter for the mode."""
-    former = os.umask(0o077)
-    try:
-        yield
-    finally:
-        os.umask(former)
 
 
 @backup_app.command
@@ -128,49 +96,18 @@ def create(
     plain
         Do not encrypt, although the place holds encrypted backups or the environment names recipients.
     """
-    recipients = _recipients(recipient, plain=plain)
-    with session.open() as client:
-        status = client.cluster(consistency="strong")
-        cluster_id, recoveries, restores = _cluster_id(client), _recoveries(client), _restores(client)
-    advertised = status.members
-    status = asyncio.run(with_reachable_addresses(session, status))
-    with _private_files(), _opened(place, create=True) as repository:
-        recovered = [id_at(datetime.fromtimestamp(generation([each])[0], UTC)) for each in recoveries]
-        earlier = EarlierBackups(repository, [*restores, *recovered])
+    recipients = recipients_of(recipient, plain=plain)
+    cluster = describe_cluster(session)
+    with private_files(), opened(place, create=True) as repository:
+        earlier = cluster.earlier_backups(repository)
         backups = earlier.backups
-        own = Origin(status.cluster, cluster_id)
-        others = [str(each) for each in by_origin(backups) if not each.may_be(own)]
-        if others:
-            raise RepositoryFailed(
-                f"{place} holds backups of another cluster, {', '.join(others)}, and this is {own}: give "
-                "each cluster a place of its own, such as another folder"
-            )
-        if not (recipients or plain) and earlier.has_encrypted:
-            raise UsageError(
-                f"{place} holds encrypted backups, and this one would be readable: give --recipient, set "
-                f"{_RECIPIENTS_VARIABLE}, or confirm with --plain"
-            )
-        candidates = [_member(status, node)] if node else _candidates(status, earlier, recipients)
-        # If one advertised address is unreachable from here, the others probably are, too.
-        *preferred, last = sorted(candidates, key=lambda each: each in advertised)
-        copy = partial(_copy, session, repository, recipients, earlier, reuse_days, whole=whole)
-        for member in preferred:
-            try:
-                backup, copied_size_bytes = asyncio.run(copy(member))
-                break
-            except Unavailable as error:
-                complain(f"{member.id} cannot be backed up; trying another node: {error}")
-        else:
-            member = last
-            backup, copied_size_bytes = asyncio.run(copy(member))
-        if node and backup.node != node:
-            raise Unavailable(f"{last.http} answered as {backup.node}: give an endpoint of {node} alone")
-        backup = repository.complete(
-            msgspec.structs.replace(backup, cluster_id=cluster_id, recoveries=recoveries)
-        )
+        check_place(place, earlier, cluster, is_confirmed=bool(recipients) or plain)
+        copier = NodeCopier(session, repository, recipients, reuse_days)
+        backup, member, copied_size_bytes = copier.copy(cluster, earlier, node, whole=whole)
+        backup = repository.complete(backup)
         added = [each for each in repository.manifests().values() if each.id not in earlier.manifests]
         concurrent = tuple(each.id for each in added if each.id != backup.id)
-        _record_lineage(session, repository, backup, earlier, Lineage(restores, concurrent))
+        _record_lineage(session, repository, backup, earlier, Lineage(cluster.restores, concurrent))
         asyncio.run(_report_stored(session, member))
         _point_out_less([*backups, backup], backup)
         present = [*backups, *filter(None, map(repository.outline, added))]
@@ -209,19 +146,6 @@ def _record_lineage(
         complain(f"{warning}: {error}")
 
 
-def _recipients(given: tuple[str, ...], *, plain: bool) -> Recipients:
-    """The encryption keys from --recipient, or else STELE_BACKUP_RECIPIENTS; none with --plain."""
-    if given and plain:
-        raise UsageError("give either --recipient or --plain")
-    listed = os.environ.get(_RECIPIENTS_VARIABLE)
-    if given or plain or listed is None:
-        return Recipients.parse(given)
-    found = Recipients.parse(filter(str.strip, re.split(r"[,\n]|\s(?=age1|ssh-)", listed)))
-    if not found:
-        raise UsageError(f"{_RECIPIENTS_VARIABLE} is empty: set it to public keys, or unset it")
-    return found
-
-
 def _point_out_plain(place: str, are_encrypted: list[bool]) -> None:
     """Warn of plain backups among encrypted ones."""
     count = are_encrypted.count(False)
@@ -230,77 +154,6 @@ def _point_out_plain(place: str, are_encrypted: list[bool]) -> None:
             f"warning: {place} also holds {plural(count, 'backup')} without encryption: see stele backup "
             "list, and stele backup prune"
         )
-
-
-def _cluster_id(client: BlockingClient) -> str:
-    """The id of the ledger $system, or "" in the moment before a new cluster has created it."""
-    try:
-        return client.ledger("$system").info().id
-    except NotFound:
-        return ""
-
-
-def _recoveries(client: BlockingClient) -> tuple[str, ...]:
-    """List the cluster's runs of `steled recover`: the keys of the table "recoveries" in $system."""
-    try:
-        return tuple(each.key for each in client.ledger("$system").scan("recoveries"))
-    except NotFound:
-        return ()
-
-
-def _restores(client: BlockingClient) -> tuple[str, ...]:
-    """Return the times at which the cluster started from a backup without `steled recover`.
-
-    The times have the format of backup ids. Such a start pauses automatic erasure, so they are read from the
-    system table `expiry_pauses`.
-    """
-    try:
-        pauses = client.ledger("$system").history("expiry_pauses", "cluster", verify=False)
-        return tuple(id_at(each.at) for each in pauses if each.data == {"cause": "restore"})
-    except NotFound:
-        return ()
-
-
-async def _copy(
-    session: Session,
-    repository: Repository,
-    recipients: Recipients,
-    earlier: EarlierBackups,
-    reuse_days: float | None,
-    member: MemberStatus,
-    *,
-    whole: bool,
-) -> tuple[Backup, int]:
-    """Back up one node; also returns the bytes copied."""
-    newest = earlier.newest([member.id], recipients.names)
-    with progress_bar(f"Copying the database of {member.id}", "bytes") as bar:
-        async with session.open_one(member.http) as client:
-            copying = Copying(
-                client,
-                repository,
-                lambda done, _: bar.update(done),
-                recipients=recipients,
-                reuse_days=reuse_days,
-                recent=[each for each in [*earlier.backups, newest] if each and each.node == member.id],
-            )
-            return await copying.run(None if whole else newest), copying.copied_size_bytes
-
-
-def _member(status: ClusterStatus, node: str) -> MemberStatus:
-    found = next((each for each in status.members if each.id == node), None)
-    if found is None:
-        raise UsageError(f"there is no member {node!r}: see stele cluster status")
-    return found
-
-
-def _candidates(status: ClusterStatus, earlier: EarlierBackups, recipients: Recipients) -> list[MemberStatus]:
-    """The healthy voters in the order to try them: followers first, led by the last one backed up."""
-    healthy = [each for each in status.members if each.healthy and each.voter]
-    if not healthy:
-        raise UsageError("no member of the cluster is healthy; name one with --node")
-    newest = earlier.newest({each.id for each in healthy if each.id != status.leader}, recipients.names)
-    last = newest.node if newest else None
-    return sorted(healthy, key=lambda each: (each.id == status.leader, each.id != last, each.lag or 0))
 
 
 def _shown(backup: Backup) -> dict[str, object]:
@@ -317,10 +170,10 @@ def _print_list(output: Output, backups: list[Backup], incomplete: Set[str] = fr
     output.printer().items(rows, columns)
 
 
-def _readable_backups(repository: Repository, place: str) -> list[Backup]:
-    """Return all readable backups. Raises RepositoryFailed if `place` has no backups, as after a typo."""
+def _readable_backups(repository: Repository, place: str, *, required: bool) -> list[Backup]:
+    """Return all readable backups. If `required`, raises RepositoryFailed for none, as after a typo."""
     found = repository.outlines()
-    if not found and not repository.unreadable:
+    if required and not found and not repository.unreadable:
         raise RepositoryFailed(f"{place} holds no backup")
     return found
 
@@ -362,17 +215,29 @@ def _point_out_incomplete(ids: Set[str]) -> None:
 
 
 @backup_app.command(name="list")
-def list_backups(place: str, /, *, output: Output = OUTPUT) -> None:
-    """List the backups in a folder or object store.
+def list_backups(place: str, /, *, archive: Flag = False, output: Output = OUTPUT) -> None:
+    """List the backups in a folder or object store, and the times that its archive can restore.
 
     The backup with the newest data comes last. Backups that lack a file are marked.
+
+    Parameters
+    ----------
+    archive
+        List only the bases of the archive, with their times. JSON and CSV show them only with this option.
     """
-    with _opened(place) as repository:
-        backups = _readable_backups(repository, place)
-        incomplete = repository.incomplete(backups)
-        _print_list(output, backups, incomplete)
-        _point_out_incomplete(incomplete)
-        _point_out_less(backups)
+    with opened(place) as repository:
+        found = archive_in(repository)
+        if archive and found is None:
+            raise RepositoryFailed(f"{place} holds no archive: stele backup follow writes one")
+        is_table = output.format == "table"
+        backups = [] if archive else _readable_backups(repository, place, required=found is None)
+        if backups or not (archive or (found and is_table)):
+            incomplete = repository.incomplete(backups)
+            _print_list(output, backups, incomplete)
+            _point_out_incomplete(incomplete)
+            _point_out_less(backups)
+        if found is not None:
+            list_archive(found, output if archive or is_table else None)
 
 
 @backup_app.command(name="verify")
@@ -383,31 +248,42 @@ def verify_backups(
     backup: Annotated[str | None, Parameter(help=f"{_ID_HELP}all.")] = None,
     output: Output = OUTPUT,
 ) -> None:
-    """Read all backups and check every file, shared ones once. Exit code 6 if one has changed.
+    """Read all backups and the archive, and check every file. Exit code 6 if one has changed or is missing.
 
     Lists the intact backups. Encrypted backups need no key. This compares hashes of files only: steled
     check-backup also verifies the data and its signatures.
     """
-    with _opened(place) as repository:
-        found = _readable_backups(repository, place) if backup is None else [repository.get(backup)]
-        failed = set(repository.unreadable) if backup is None else set()
-        count = len(found) + len(failed)
-        damaged = failed - repository.archived
-        files = SharedFiles(repository, found)
-        with _bytes_of(files.size_bytes, f"Verifying {place}") as progress:
-            for what, needed_by in files.damage(progress):
-                failed |= needed_by
-                others = f" and {len(needed_by) - 1} others" if len(needed_by) > 1 else ""
-                complain(f"{what}; needed by {max(needed_by)}{others}")
+    with opened(place) as repository:
+        archive = archive_in(repository)
+        if archive is not None and backup in archive.bases.manifests():
+            verify_archive(archive, backup)
+            return
+        try:
+            _verify_backups(repository, backup, output, required=archive is None)
+        finally:
+            if archive is not None and backup is None:
+                verify_archive(archive, None)
+
+
+def _verify_backups(repository: Repository, backup: str | None, output: Output, *, required: bool) -> None:
+    if backup is None:
+        found = _readable_backups(repository, repository.place, required=required)
+    else:
+        found = [repository.get(backup)]
+    unreadable = set(repository.unreadable) if backup is None else set()
+    count = len(found) + len(unreadable)
+    failed, damaged = verify_files(repository, found)
+    failed |= unreadable
+    damaged |= unreadable - repository.archived
+    if count or output.format != "table":
         _print_list(output, [each for each in found if each.id not in failed])
-        damaged |= files.damaged
-        if damaged:
-            raise BackupInvalid(
-                f"{len(damaged)} of {count} backups are damaged. Later backups can share a damaged file, "
-                "so make the next one with `stele backup create --whole`"
-            )
-        if failed:
-            raise InputError(f"{len(failed)} of {count} backups were not checked: retrieve their files")
+    if damaged:
+        raise BackupInvalid(
+            f"{len(damaged)} of {count} backups are damaged. Later backups can share a damaged file, "
+            "so make the next one with `stele backup create --whole`"
+        )
+    if failed:
+        raise InputError(f"{len(failed)} of {count} backups were not checked: retrieve their files")
 
 
 @backup_app.command(name="restore")
@@ -420,21 +296,29 @@ def restore_backup(
     identity: IdentityFiles = (),
     output: Output = OUTPUT,
 ) -> None:
-    """Write a backup to a new data directory, verified.
+    """Write a backup's files to a new data directory. Prefer `steled restore`, which also checks signatures.
 
-    Then run `steled recover`, place the holds that the backup lacks, run `stele erasure repeat` for the
-    erasures made since the backup, and `stele retention resume`. Nothing expires until then.
+    This command does not use the archive. Afterwards, run `steled recover`, place the holds that the backup
+    lacks, run `stele erasure repeat` for the erasures made since the backup, and `stele retention resume`.
+    Nothing expires until then.
 
     A damaged node of a cluster that still has a majority needs no backup: run `steled repair`.
     """
     identities = Identities.read(identity)
-    with _opened(place) as repository:
+    with opened(place) as repository:
         backups = repository.outlines()
+        if (archive := archive_in(repository)) is not None:
+            advice = (
+                f"{place} holds an archive, which only steled restore replays (docs/runbooks/recovery.md)"
+            )
+            if not backups or backup in archive.bases.manifests():
+                raise RepositoryFailed(advice)
+            complain(f"warning: this backup may lack later writes: {advice}")
         found = repository.choose(backups, backup)
         _point_out_less(backups, found)
         if backup is None:
             _point_out_histories(repository, backups, repository.lineages)
-        with _bytes_of(found.size_bytes, f"Restoring {found.id}") as progress:
+        with bytes_of(found.size_bytes, f"Restoring {found.id}") as progress:
             restore(repository, found, directory, progress, identities=identities)
     complain(
         "if the cluster is lost, run steled recover before you start this node; only a cluster of one node "
@@ -450,12 +334,13 @@ def prune(
     place: str,
     /,
     *,
-    keep: Annotated[int, Parameter(validator=Number(gte=1))],
+    keep: Annotated[int | None, Parameter(validator=Number(gte=1))] = None,
+    keep_days: Annotated[float | None, Parameter(validator=Number(gte=0, lte=_KEEP_DAYS_MAX))] = None,
     cluster: str | None = None,
     abandon: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     delete_unreadable: Flag = False,
 ) -> None:
-    """Delete old backups, and the files that only they use.
+    """Delete old backups and the old part of the archive, and print the oldest time that remains.
 
     Contents erased from a ledger remain in earlier backups until these are pruned. After a restore or
     recovery, the newest backup of each history stays until you abandon that history.
@@ -464,70 +349,114 @@ def prune(
     ----------
     keep
         How many backups to keep. Those with the newest data are kept. Incomplete backups do not count.
+        Without --keep-days, the archive stays whole.
+    keep_days
+        Keep the backups of this many days, and what the archive needs to restore any time in them. The
+        newest backup and the newest base always stay.
     cluster
         Name or id of the cluster whose backups are pruned. Necessary if the place holds backups of several
         clusters. Backups by older releases have no cluster id, and are kept if they may come from several
         clusters with the same name. To prune them, give that name, or '' for all backups without an id.
     abandon
-        Delete all backups of the history that ends with this backup. Writes that only this history has are
-        lost. May be repeated.
+        Delete all backups of the history that ends with this backup or base. Writes that only this history
+        has are lost. May be repeated.
     delete_unreadable
         Also delete backups whose manifest is damaged. Without this, nothing is deleted while there is one,
         because it may need any of the files.
     """
-    with _opened(place) as repository:
-        backups = _readable_backups(repository, place)
-        if not backups:
-            raise BackupInvalid("nothing was deleted, because no backup is readable: make a new backup first")
-        origins = by_origin(backups)
-        unsure = mixed(origins) if cluster is None else []
-        chosen = [each for each in origins if each not in unsure and (cluster is None or cluster in each)]
-        if unsure and not chosen:
-            raise RepositoryFailed(
-                f"nothing was deleted, because {place} may hold backups of several clusters with the name "
-                f"{unsure[0].cluster}, which earlier versions did not tell apart. If all are of one, add "
-                f"--cluster {unsure[0].cluster}"
-            )
-        if len(chosen) > 1 and cluster != "":
-            raise UsageError(
-                f"{place} holds backups of several clusters, {', '.join(map(str, chosen))}: choose one with "
-                "--cluster and its name or id"
-            )
-        if cluster is not None and not chosen:
-            raise UsageError(f"{place} holds no backup of the cluster {cluster!r}: see stele backup list")
-        lineages = repository.lineages()
-        clusters = _without([histories_of(origins[each], lineages) for each in chosen], abandon)
-        kept = [_backups_to_keep(repository, histories, keep) for histories in clusters]
-        if delete_unreadable:
-            repository.remove_unreadable()
-        if repository.keeps_versions(*reversed(backups)):
-            complain(f"warning: {versioning_warning(place, 'pruned backups')}")
-        for origin, histories in zip(chosen, kept, strict=True):
-            record_divergence(repository, histories, lineages)
-            ids = {each.id for history in histories for each in history}
-            repository.remove([each for each in origins[origin] if each.id not in ids])
-        if recent := repository.remove_orphans():
-            complain(
-                f"kept {plural(recent, 'file')} of an unfinished backup, which may still be running. They "
-                "can contain erased contents: prune again after a day"
-            )
-        left = repository.outlines()
-        _point_out_histories(repository, left, repository.lineages)
-        _point_out_plain(place, [bool(each.recipients) for each in left])
-        for origin in unsure:
-            complain(
-                f"kept {plural(len(origins[origin]), 'backup')} of an earlier version, which may belong to "
-                f"another cluster named {origin.cluster}: if not, prune them with --cluster ''"
-            )
+    if keep is None and keep_days is None:
+        raise UsageError("say what to keep: give --keep-days, or --keep")
+    since = datetime.now(UTC) - timedelta(days=keep_days or 0)
+
+    def count_to_keep(histories: list[History]) -> int:
+        recent = [each for history in histories for each in history if time_of(each.id) >= since]
+        return max(keep or 1, 0 if keep_days is None else len(recent))
+
+    with opened(place) as repository:
+        archive = archive_in(repository)
+        backups = _readable_backups(repository, place, required=archive is None)
+        pruning = None
+        if archive is not None:
+            pruning = plan_pruning(archive, None if keep_days is None else since, abandon, cluster)
+            abandon = tuple(each for each in abandon if each not in pruning.abandoned)
+        if backups or repository.unreadable or abandon:
+            has_base = pruning is not None and pruning.has_base
+            _prune(repository, backups, count_to_keep, cluster, abandon, delete_unreadable, has_base=has_base)
+            if (keep_days is not None or archive) and (left := repository.manifests()):
+                complain(f"the oldest backup that remains is {min(left)}")
+        if pruning is not None:
+            pruning.run(delete_unreadable=delete_unreadable)
 
 
-def _without(clusters: list[list[History]], abandoned: tuple[str, ...]) -> list[list[History]]:
+def _prune(
+    repository: Repository,
+    backups: list[Backup],
+    keep: Callable[[list[History]], int],
+    cluster: str | None,
+    abandon: tuple[str, ...],
+    delete_unreadable: bool,
+    *,
+    has_base: bool,
+) -> None:
+    """Prune the backups outside the archive. `has_base`: the archive keeps a copy of the cluster."""
+    place = repository.place
+    if not backups and not repository.unreadable:
+        raise UsageError(f"--abandon: no history ends with {abandon[0]!r}: see stele backup list")
+    if not backups:
+        raise BackupInvalid("nothing was deleted, because no backup is readable: make a new backup first")
+    origins = by_origin(backups)
+    unsure = mixed(origins) if cluster is None else []
+    chosen = [each for each in origins if each not in unsure and (cluster is None or cluster in each)]
+    if unsure and not chosen:
+        raise RepositoryFailed(
+            f"nothing was deleted, because {place} may hold backups of several clusters with the name "
+            f"{unsure[0].cluster}, which earlier versions did not tell apart. If all are of one, add "
+            f"--cluster {unsure[0].cluster}"
+        )
+    if len(chosen) > 1 and cluster != "":
+        raise UsageError(
+            f"{place} holds backups of several clusters, {', '.join(map(str, chosen))}: choose one with "
+            "--cluster and its name or id"
+        )
+    if cluster is not None and not chosen:
+        raise UsageError(f"{place} holds no backup of the cluster {cluster!r}: see stele backup list")
+    lineages = repository.lineages()
+    clusters = _without(
+        [histories_of(origins[each], lineages) for each in chosen], abandon, may_all_go=has_base
+    )
+    kept = [_backups_to_keep(repository, histories, keep(histories)) for histories in clusters]
+    if delete_unreadable:
+        repository.remove_unreadable()
+    if repository.keeps_versions(*reversed(backups)):
+        complain(f"warning: {versioning_warning(place, 'pruned backups')}")
+    for origin, histories in zip(chosen, kept, strict=True):
+        record_divergence(repository, histories, lineages)
+        ids = {each.id for history in histories for each in history}
+        repository.remove([each for each in origins[origin] if each.id not in ids])
+    if recent := repository.remove_orphans():
+        complain(
+            f"kept {plural(recent, 'file')} of an unfinished backup, which may still be running. They "
+            "can contain erased contents: prune again after a day"
+        )
+    left = repository.outlines()
+    _point_out_histories(repository, left, repository.lineages)
+    _point_out_plain(place, [bool(each.recipients) for each in left])
+    for origin in unsure:
+        complain(
+            f"kept {plural(len(origins[origin]), 'backup')} of an earlier version, which may belong to "
+            f"another cluster named {origin.cluster}: if not, prune them with --cluster ''"
+        )
+
+
+def _without(
+    clusters: list[list[History]], abandoned: tuple[str, ...], *, may_all_go: bool
+) -> list[list[History]]:
     """Drop the chains of backups whose last id is in `abandoned`. Raises UsageError."""
     ends = [history[-1].id for histories in clusters for history in histories]
     if unknown := [each for each in abandoned if each not in ends]:
         raise UsageError(f"--abandon: no history ends with {unknown[0]!r}: choose from {', '.join(ends)}")
     left = [[each for each in histories if each[-1].id not in abandoned] for histories in clusters]
-    if not all(left):
+    if not (may_all_go or all(left)):
         raise UsageError("--abandon would delete all backups of the cluster: keep one history")
     return left
 
@@ -537,6 +466,8 @@ def _backups_to_keep(repository: Repository, histories: list[History], keep: int
 
     Raises BackupInvalid if the newest `keep` backups all lack files.
     """
+    if not histories:
+        return []
     incomplete = repository.incomplete([each for history in histories for each in history])
     latest = [each.id for each in histories[-1][-keep:]]
     if incomplete.issuperset(latest):
@@ -548,41 +479,6 @@ def _backups_to_keep(repository: Repository, histories: list[History], keep: int
     _point_out_incomplete(incomplete & {each.id for history in kept for each in history})
     for history, staying in zip(histories, kept, strict=True):
         if leaving := history[: -len(staying)]:
-            _check_successors(repository, [each for each in staying if each.id not in incomplete], leaving)
+            complete = [each for each in staying if each.id not in incomplete]
+            check_successors(repository, complete, leaving, "stele backup create --whole")
     return kept
-
-
-def _check_successors(repository: Repository, staying: list[Backup], leaving: list[Backup]) -> None:
-    """Before pruning, raise BackupInvalid unless a backup in `staying` has intact files.
-
-    To read only changed data, the check skips any file that every backup in `leaving` also uses.
-    """
-    shared = reduce(set.intersection, (set(map(each.path_of, each.files)) for each in leaving))
-    for backup in staying:
-        own = [each for each in backup.files if backup.path_of(each) not in shared]
-        files = SharedFiles(repository, [msgspec.structs.replace(backup, files=own)])
-        try:
-            if not any(files.damage(lambda _: None)):
-                return
-        except RepositoryFailed as error:
-            if not isinstance(error.__cause__, PermissionDeniedError):
-                raise
-            complain(f"warning: cannot check the backups that stay, so run stele backup verify: {error}")
-            return
-    raise BackupInvalid(
-        f"nothing was deleted, because the backups that would stay are damaged, up to {staying[-1].id}: run "
-        "stele backup create --whole first. stele backup verify names the files"
-    )
-
-
-@contextmanager
-def _bytes_of(size_bytes: int, title: str) -> Iterator[Callable[[int], None]]:
-    done = 0
-    with progress_bar(title, "bytes", total=size_bytes) as bar:
-
-        def progress(size_bytes: int) -> None:
-            nonlocal done
-            done += size_bytes
-            bar.update(done, completed=done)
-
-        yield progress

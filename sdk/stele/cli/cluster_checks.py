@@ -45,7 +45,7 @@ _REMEDIES: dict[Check, str] = {
     "versions": "finish the upgrade or the rollback (docs/operate/upgrade.md)",
     "disks": "free space, or enlarge or replace the disk (docs/operate/disk.md)",
     "scrub": "remove or raise the setting scrub_rows_per_s (docs/runbooks/README.md)",
-    "backup": "run stele backup create, now and every night (docs/operate/backup.md)",
+    "backup": "run stele backup follow, or stele backup create now and every night (docs/operate/backup.md)",
     "certificates": "renew the certificate (docs/operate/tls.md)",
     "tokens": "give its user a new token, then run stele token revoke (docs/operate/access.md)",
     "alarms": "look up the code under Alarms in docs/operate/monitor.md",
@@ -59,6 +59,8 @@ _CHECK_OF_ALARM: dict[str, Check] = {
     "disk-low": "disks",
     "disk-stalled": "disks",
     "certificate": "certificates",
+    "archive-behind": "backup",
+    "archive-gap": "backup",
 }
 _CHECK_OF_EXPIRY: dict[str, Check] = {
     TOKEN_GAUGE: "tokens",
@@ -91,7 +93,8 @@ def judge(found: Diagnostics, skipped: Collection[Check] = ()) -> list[Finding]:
         if check in skipped:
             findings.append(Finding(check, "skipped"))
         else:
-            findings += [each for each in faults if each.check == check] or [Finding(check, "passed")]
+            passed = Finding(check, "passed", detail=_archive_age(found) if check == "backup" else "")
+            findings += [each for each in faults if each.check == check] or [passed]
     return list(dict.fromkeys(findings))
 
 
@@ -170,6 +173,13 @@ def _succeeded_s(samples: list[Sample], kind: JobKind) -> float | None:
     return next((each.value for each in reports if each.labels["kind"] == kind), None)
 
 
+def _archive_age(found: Diagnostics) -> str:
+    """How recent the archive is; empty if the cluster has no archiver."""
+    metrics = [each.metrics for each in found.nodes.values() if not isinstance(each.metrics, SteleError)]
+    ages_s = [each.value for samples in metrics for each in _named(samples, "stele_archive_age_seconds")]
+    return f"the archive has all writes up to {max(ages_s):.1f} s ago" if ages_s else ""
+
+
 def _backup(found: Diagnostics) -> Iterator[Finding]:
     oldest_s = found.at.timestamp() - BACKUP_AGE_S_MAX
     stored_s, sent_s, unknown = 0.0, 0.0, []
@@ -230,7 +240,8 @@ def _access_control(node: str, report: NodeReport) -> Iterator[Finding]:
 
 
 def _alarms(node: str, report: NodeReport) -> Iterator[Finding]:
-    checks: set[Check] = {*_CHECK_OF_ALARM.values(), "alarms"}
+    # The check of backups has its own finding for a node that does not answer.
+    checks: set[Check] = {*_CHECK_OF_ALARM.values(), "alarms"} - {"backup"}
     if isinstance(report.readiness, SteleError):
         for check in checks:
             yield _unanswered(check, report.readiness, node)

@@ -169,7 +169,13 @@ def wait_for_replicas(ledger: BlockingLedger, seq: int, wait_s: float | None, la
         bar.update(done, completed=done / max(1, len(found.replicas)))
         return found if found.complete else _state(found)
 
-    return wait_until("erasing", "replicas", look, wait_s, late, headway=headway)
+    erasure = wait_until("erasing", "replicas", look, wait_s, late, headway=headway)
+    if erasure.archived is False:
+        complain(
+            "warning: the archiver has not confirmed this erasure, so a restore may bring the contents back: "
+            "see stele cluster check"
+        )
+    return erasure
 
 
 def _state(erasure: Erasure) -> str:

@@ -10,6 +10,8 @@ from datetime import UTC, datetime
 from types import TracebackType
 from typing import Literal
 
+import msgspec
+
 from stele.client.admin.access_control import AccessControl
 from stele.client.admin.database_copy import DatabaseCopy, open_copy
 from stele.client.encoding import encode_json
@@ -25,6 +27,8 @@ from stele.format.note import SigningKey
 from stele.verify.policy import FormerKeys
 from stele.verify.policy import TrustPolicy as Policy
 from stele.wire.cluster import (
+    ArchivePosition,
+    ArchiverInfo,
     ClusterKeys,
     ClusterStatus,
     DatabaseFile,
@@ -223,6 +227,26 @@ class Client(AccessControl):
         body = encode_json({"journals": list(earlier)})
         request = Request("POST", "/v1/backup/comparison", body=body, only_reads=True)
         return (await self._transport.call(request)).decode(JournalComparison)
+
+    async def register_archiver(self, destination: str, *, broken: str | None = None) -> ArchiverInfo:
+        """Make the cluster keep its log for an archiver. `stele backup follow` builds on this. Idempotent.
+
+        `broken` names a chain that has a gap, and begins another. Raises Conflict if another destination is
+        registered.
+        """
+        body = encode_json({"destination": destination, "broken": broken})
+        answer = await self._transport.call(Request("PUT", "/v1/backup/archiver", body=body))
+        return answer.decode(ArchiverInfo)
+
+    async def unregister_archiver(self) -> None:
+        """End the archiver's registration, if there is one. A running archiver then stops."""
+        await self._transport.call(Request("DELETE", "/v1/backup/archiver"))
+
+    async def archive_segment(self, position: ArchivePosition) -> bytes:
+        """Report what the archiver has stored, and return the next segment. Makes only one attempt."""
+        body = msgspec.json.encode(position)
+        request = Request("POST", "/v1/backup/segments", body=body, only_reads=True, repeat=False)
+        return (await self._transport.call(request)).body
 
     async def report_job(self, kind: JobKind) -> None:
         """Tell a node that a job has stored its result, for `stele cluster check` and the alerts.

@@ -171,5 +171,27 @@ class JournalComparison(Response, frozen=True):
     continues: bool
 
 
+class ArchiverInfo(Response, frozen=True):
+    """The registration of a cluster's archiver: the id of its destination, and its chain of segments."""
+
+    destination: str
+    chain: str
+
+
+class ArchivePosition(Response, frozen=True):
+    """What an archiver has stored: the log of `chain` up to the entry `after`, whose hash is `previous`.
+
+    `after` is None in a new chain. `at_us` is the time of the last segment, and `cursor` came with it.
+    `base_at_us` is the time of the chain's newest base backup, or 0.
+    """
+
+    chain: str
+    after: Count | None = None
+    previous: str = ""
+    at_us: Count = 0
+    cursor: str = ""
+    base_at_us: Count = 0
+
+
 JobKind = Literal["backup", "checkpoints"]
 """The jobs that report their success to a node."""

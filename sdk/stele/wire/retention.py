@@ -56,6 +56,7 @@ class ErasureReplica(Response, frozen=True):
     of the database, which the node's alarms name. `answer`: the node has not responded.
     If the node is resting between two purges, `paused_until` is when it resumes.
     `awaited_members` are the members for which the node keeps its log, or which purge their files first.
+    Only the leader reports `archived`, as in an `Erasure`.
     """
 
     id: str
@@ -64,12 +65,14 @@ class ErasureReplica(Response, frozen=True):
     waiting_for: Omitted[Annotated[str, one_of("block", "log", "files", "copies", "answer")] | None] = None
     paused_until: Omitted[Time | None] = None
     awaited_members: Omitted[tuple[str, ...] | None] = None
+    archived: Omitted[bool | None] = None
 
 
 class Erasure(Response, frozen=True):
     """An erasure. `versions` are inclusive ranges, `table` is the table's id.
 
-    `complete`: no replica stores the erased contents any more.
+    `complete`: no replica stores the erased contents any more. `archived`: the cluster's archiver has
+    confirmed that a restore would have the erasure; None without an archiver.
     """
 
     ledger: str
@@ -82,3 +85,4 @@ class Erasure(Response, frozen=True):
     at: Time
     complete: bool
     replicas: list[ErasureReplica]
+    archived: Omitted[bool | None] = None

@@ -1,0 +1,214 @@
+"""Restores a backup or an archive into a folder, and verifies its data and signatures.
+
+`steled restore` keeps the result, and `steled check-backup` deletes it.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from consensus.errors import ConsensusError
+from consensus.raft.recovery import payloads_after
+from node.cli.repairing import fault_of_log
+from node.cli.replay import Replay, drop_unapplied
+from node.cli.stored_journals import LedgerCheck, StoredJournals, named_ledgers
+from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.trust.keys.key_journal import RecordedKeys
+from node.upkeep.restored import note_unstarted
+from stele.backup.chains import Source
+from stele.backup.repository import Backup, BackupInvalid
+from stele.backup.restore import restore
+from stele.common.text import NotText, restored
+from stele.encryption import Identities
+from stele.format.times import format_time
+from stele.format.wording import plural
+from stele.verify.errors import VerificationError
+from stele.verify.key_history import KeyStatement, note_in
+from stele.verify.limits import POLICY_SIZE_BYTES_MAX
+from stele.verify.policy import TrustPolicy
+from storage import limits
+from storage.check import fsck
+from storage.check.findings import STORE_FORMAT_PLACE, FsckReport, Progress
+from storage.database import directory
+from storage.errors import DiskSpaceShort, FormatUnknown, NotAStore, StorageError, StorageFailed
+from storage.store import Store
+from storage.versions.format_upgrade import upgrade_closed
+
+_DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EFBIG)
+
+
+class CannotCheck(Exception):
+    """An argument is unusable."""
+
+
+@dataclass
+class Report:
+    """The result of the checks.
+
+    `data` lists damage to the database and to the stored files. Journals are verified only without damage.
+    `complete_us` is the time up to which the data has all writes. `replayed_entries` is None without an
+    archive.
+    """
+
+    backup: Backup | None = None
+    data: FsckReport = field(default_factory=FsckReport)
+    journals: list[LedgerCheck] = field(default_factory=list)
+    unapplied_entries: int = 0
+    warnings: list[str] = field(default_factory=list)
+    complete_us: int | None = None
+    replayed_entries: int | None = None
+
+    @property
+    def passed(self) -> bool:
+        return not self.data.findings and all(each.result != "failed" for each in self.journals)
+
+    def lines(self) -> Iterator[str]:
+        """The findings, and how far each ledger is proved."""
+        yield from (f"{finding.where}: {finding.what}" for finding in self.data.findings)
+        later = "not signed" if self.replayed_entries is None else "signed by the log key alone"
+        for each in self.journals:
+            until = f" up to {each.signed_until}" if each.signed_until else ""
+            signed = plural(each.signed_blocks, "block")
+            yield f"{each.ledger}: {each.result}: {signed} signed{until}, {each.unsigned_blocks} {later}"
+            if each.note is not None:
+                yield f"  {each.note}"
+        yield from (f"warning: {each}" for each in self.warnings)
+        if self.passed and self.replayed_entries is not None and self.complete_us is not None:
+            entries = plural(self.replayed_entries, "log record")
+            yield f"replayed {entries}: the data is complete up to {format_time(self.complete_us)}"
+
+
+def read_policies(paths: Sequence[Path]) -> list[TrustPolicy]:
+    """Raises CannotCheck."""
+    policies = []
+    for path in paths:
+        try:
+            with path.open("rb") as file:
+                policies.append(TrustPolicy.parse(restored(file.read(POLICY_SIZE_BYTES_MAX + 1))))
+        except OSError as error:
+            raise CannotCheck(f"--policy: {path}: {error.strerror or error}") from error
+        except (NotText, VerificationError) as error:
+            raise CannotCheck(f"--policy: {path}: {error}") from error
+    return policies
+
+
+@dataclass
+class CheckedRestore:
+    """One restore into the empty `folder`, whose results go into `report`.
+
+    `is_kept`: a node will run on the data. `later_keys` are statements about keys from after the time that
+    is restored.
+    """
+
+    source: Source
+    identities: Identities
+    policies: list[TrustPolicy]
+    folder: Path
+    report: Report
+    show: Progress
+    is_kept: bool = False
+    later_keys: Sequence[bytes] = ()
+
+    def run(self) -> None:
+        """Disk errors, an unknown format and failures of the destination are raised. Damage is reported."""
+        try:
+            self._download()
+            if not fsck.is_store(self.folder):
+                raise NotAStore("the backup has no database")
+            note_unstarted(self.folder)
+            upgrade_closed(self.folder / directory.STORE)
+            signers = self._replay()
+            self.report.data = data = fsck.check(self.folder, self.show, fault_of_log)
+            if any(each.where == STORE_FORMAT_PLACE for each in data.findings):
+                raise FormatUnknown(f"cannot read the backup: {data.findings[0].what}")
+            if not data.findings:
+                with closing(Store.open(self.folder, ignore_mark=True)) as store:
+                    self._check_journals(store)
+                    if self.report.passed:
+                        self._check_signers(store, signers)
+        except BackupInvalid as error:
+            self.report.data.add("backup", str(error))
+        except (FormatUnknown, DiskSpaceShort):
+            raise
+        except (StorageError, ConsensusError) as error:
+            if isinstance(error, StorageFailed) and error.errno in _DISK_ERRNOS:
+                raise
+            self.report.data.add("store", str(error))
+
+    def _download(self) -> None:
+        size_bytes, done_bytes = self.source.backup.size_bytes, 0
+        needed_bytes = size_bytes + limits.START_DISK_FREE_SIZE_BYTES_MIN
+        if (free_bytes := directory.free_size_bytes(self.folder)) < needed_bytes:
+            raise DiskSpaceShort(
+                f"{free_bytes >> 20} MiB are free in {self.folder.parent}, but it needs "
+                f"{needed_bytes >> 20} MiB"
+            )
+
+        def progress(piece_size_bytes: int) -> None:
+            nonlocal done_bytes
+            done_bytes += piece_size_bytes
+            self.show("restoring: bytes", done_bytes, size_bytes)
+
+        restore(self.source.repository, self.source.backup, self.folder, progress, identities=self.identities)
+
+    def _replay(self) -> dict[bytes, str]:
+        """Bring the store to its final state. Returns the keys that signed segments, as `Replay.signers`."""
+        source, report = self.source, self.report
+        # The node writes some of the files when it makes the copy, and its clock also dates the blocks.
+        report.complete_us = max(each.modified_us for each in source.backup.files)
+        if source.archive is None and not self.is_kept:
+            return {}
+        with closing(Store.open(self.folder, ignore_mark=True)) as store:
+            if source.archive is None:
+                drop_unapplied(store)
+                return {}
+            replay = Replay(store, source.archive, source, self.identities)
+            replay.run(self.show)
+        report.complete_us, report.replayed_entries = replay.complete_us, replay.entries
+        return replay.signers
+
+    def _check_journals(self, store: Store) -> None:
+        report = self.report
+        if store.ledger(SYSTEM_LEDGER) is None:
+            report.data.add("store", f"it lacks the ledger {SYSTEM_LEDGER}, which every cluster has")
+            return
+        # Signed segments vouch for all blocks, so a cosigner that was down does not stop a restore.
+        is_vouched = self.is_kept and self.source.archive is not None
+        journals = StoredJournals(store, self.policies, 0 if is_vouched else report.complete_us or 0)
+        report.journals = [journals.check(info, self.show) for info in store.ledgers()]
+        report.unapplied_entries = sum(
+            1 for _ in payloads_after(store.raft_rows, store.machine.applied_index)
+        )
+        report.warnings += [
+            f"a policy names the ledger {name!r}, which the backup lacks"
+            for name in sorted(named_ledgers(self.policies))
+            if store.ledger(name) is None
+        ]
+
+    def _check_signers(self, store: Store, signers: dict[bytes, str]) -> None:
+        """Raise BackupInvalid unless each key is a log key that the policies prove, or its successor."""
+        signed_size = next(
+            each.signed_blocks for each in self.report.journals if each.ledger == SYSTEM_LEDGER
+        )
+        history = RecordedKeys(store).history()
+        changes: list[tuple[bool, KeyStatement]] = [
+            (each.seq < signed_size, each.statement) for each in history.recorded
+        ]
+        for document in self.later_keys:
+            with suppress(VerificationError):  # An invalid statement has no effect.
+                changes.append((False, history.apply(note_in(document))))
+        trusted, is_trusted = set(), False
+        for is_proved, statement in changes:
+            if statement.node_id is None:
+                # Anybody can sign a reset, but only the former key can sign a rotation.
+                is_trusted = is_proved or (is_trusted and statement.action == "set")
+                trusted |= {statement.keys[0].public_key} if is_trusted else set()
+        if forged := [path for key, path in signers.items() if key not in trusted]:
+            raise BackupInvalid(
+                f"{forged[0]} is forged or of another cluster: no log key of this cluster has signed it. "
+                "Move it and any other foreign files out of the archive"
+            )

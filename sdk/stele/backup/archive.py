@@ -1,0 +1,266 @@
+"""The log archive in a destination: segments, and the base backups that they continue.
+
+    archive/id                                a random id, by which a cluster knows its destination
+    archive/bases/                            a repository of the base backups
+    archive/log/<chain>/<folder>/<segment>    named <last>-<after>-<time>.seg
+
+A chain is a run of segments without a gap. Releases before 0.7.0 do not look into archive/.
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import secrets
+import zlib
+from collections import deque
+from collections.abc import Generator, Iterable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from itertools import islice
+from typing import NamedTuple
+
+import msgspec
+import obstore
+from obstore.exceptions import AlreadyExistsError, BaseError
+
+from stele.backup.directory import open_folder
+from stele.backup.repository import BackupArchived, BackupInvalid, Repository
+from stele.backup.segment import (
+    BODY_SIZE_BYTES_MAX,
+    CHAIN_ID,
+    Body,
+    Head,
+    SegmentInvalid,
+    Served,
+    SignedHead,
+    check_body,
+    digest,
+)
+from stele.common.object_store import is_archived, is_unsupported
+from stele.encryption import DecryptionFailed, Identities, IdentityNeeded, Recipients
+from stele.encryption.streams import decrypted, encrypting
+
+_TOP = "archive"
+_ID = f"{_TOP}/id"
+_BASES = f"{_TOP}/bases"
+_LOG = f"{_TOP}/log"
+
+_MAGIC = b"stele-segment-1\n"
+_FOLDER_ENTRIES = 100_000
+"""A folder has the segments that end within this many entries. It bounds the size of a listing."""
+
+_FETCHED_AHEAD_MAX = 16
+_DELETED_AT_ONCE_MAX = 1_000
+
+_is_chain = re.compile(CHAIN_ID).fullmatch
+_is_folder = re.compile("[0-9]{11}").fullmatch
+_is_segment = re.compile("([0-9]{16})-([0-9]{16})-([0-9]{16})[.]seg").fullmatch
+
+
+class SegmentName(NamedTuple):
+    """What a listing shows of a segment. In this order, each segment follows one that ends at its `after`."""
+
+    chain: str
+    last: int
+    after: int
+    at_us: int
+
+    @classmethod
+    def of(cls, head: Head) -> SegmentName:
+        return cls(head.chain, head.last, head.after, head.at_us)
+
+    @property
+    def path(self) -> str:
+        name = f"{self.last:016}-{self.after:016}-{self.at_us:016}.seg"
+        return f"{_LOG}/{self.chain}/{self.last // _FOLDER_ENTRIES:011}/{name}"
+
+
+class _File(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
+    """A stored segment. `packed` is the compressed body, and `sha256` its hash as stored."""
+
+    head: SignedHead
+    is_encrypted: bool
+    sha256: bytes
+    packed: bytes
+
+
+class Segment(NamedTuple):
+    """A stored segment whose head matches its signature and its name."""
+
+    head: Head
+    is_encrypted: bool
+    packed: bytes
+
+    @property
+    def path(self) -> str:
+        return SegmentName.of(self.head).path
+
+    def body(self, identities: Identities) -> Body:
+        """Raises BackupInvalid and IdentityNeeded."""
+        if self.is_encrypted and not identities:
+            raise IdentityNeeded(f"{self.path} is encrypted: give --identity with the secret key")
+        try:
+            packed = self.packed
+            if self.is_encrypted:
+                packed = b"".join(decrypted([packed], identities, self.path))
+            body = zlib.decompressobj().decompress(packed, self.head.body_size_bytes + 1)
+            check_body(self.head, body)
+            return Body.decode(body)
+        except (SegmentInvalid, DecryptionFailed, zlib.error) as error:
+            raise BackupInvalid(f"{self.path} is damaged or forged: {error}") from error
+
+
+class Archive:
+    """The archive in a repository. All methods block for I/O, and raise RepositoryFailed."""
+
+    def __init__(self, repository: Repository, *, create: bool = False) -> None:
+        self.place = repository.place
+        self._repository = repository
+        self._has_conditional_writes = True
+        root = repository.root
+        self.bases = Repository(
+            str(root / _BASES) if root else f"{self.place.rstrip('/')}/{_BASES}", create=create
+        )
+
+    @classmethod
+    def find(cls, repository: Repository) -> Archive | None:
+        """The archive in a repository; None if no archiver has stored anything there."""
+        if "log" in _listing(repository, _TOP):
+            return cls(repository)
+        if "bases" in _listing(repository, _TOP) and (archive := cls(repository)).bases.manifests():
+            return archive
+        return None
+
+    def destination_id(self) -> str:
+        """The random id of this destination, which the first call creates."""
+        store = self._repository.store
+        with _failing(self._repository, _ID):
+            with suppress(FileNotFoundError):
+                return bytes(obstore.get(store, _ID).bytes()).decode(errors="replace").strip()
+            with suppress(AlreadyExistsError):  # Another archiver was faster.
+                self._put_new(_ID, f"{secrets.token_hex(16)}\n".encode())
+            if self._repository.root:
+                os.sync()
+            return bytes(obstore.get(store, _ID).bytes()).decode().strip()
+
+    def store(self, served: Served, head: Head, recipients: Recipients) -> None:
+        """Store a segment durably. Raises EncryptionError too."""
+        buffer, is_encrypted = io.BytesIO(), bool(recipients and served.body)
+        with encrypting(buffer, recipients if is_encrypted else None) as target:
+            target.write(zlib.compress(served.body, 1))
+        packed, path = buffer.getvalue(), SegmentName.of(head).path
+        content = _MAGIC + msgspec.msgpack.encode(_File(served.head, is_encrypted, digest(packed), packed))
+        with _failing(self._repository, path):
+            if self._repository.root:  # obstore does not sync files.
+                with self._repository.writer(path) as file:
+                    file.write(content)
+            else:
+                with suppress(AlreadyExistsError):  # The response to an earlier attempt was lost.
+                    self._put_new(path, content)
+
+    def _put_new(self, path: str, content: bytes) -> None:
+        if self._has_conditional_writes:
+            try:
+                obstore.put(self._repository.store, path, content, mode="create")
+            except (BaseError, NotImplementedError) as error:
+                if not is_unsupported(error):
+                    raise
+                self._has_conditional_writes = False
+        if not self._has_conditional_writes:
+            obstore.put(self._repository.store, path, content)
+
+    def chain_ids(self) -> list[str]:
+        return list(filter(_is_chain, _listing(self._repository, _LOG)))
+
+    def names(self, chain: str, from_index: int = 0) -> Iterator[SegmentName]:
+        """The segments of a chain that end at `from_index` or later, in order."""
+        for folder in self._folders(chain):
+            if int(folder) >= from_index // _FOLDER_ENTRIES:
+                yield from (each for each in self._names_in(chain, folder) if each.last >= from_index)
+
+    def end(self, chain: str) -> SegmentName | None:
+        """The newest segment of a chain."""
+        for folder in reversed(self._folders(chain)):
+            if names := self._names_in(chain, folder):
+                return max(names, key=lambda each: (each.last, each.at_us))
+        return None
+
+    def _folders(self, chain: str) -> list[str]:
+        return list(filter(_is_folder, _listing(self._repository, f"{_LOG}/{chain}")))
+
+    def _names_in(self, chain: str, folder: str) -> list[SegmentName]:
+        found = map(_is_segment, _listing(self._repository, f"{_LOG}/{chain}/{folder}"))
+        return [SegmentName(chain, *map(int, each.groups())) for each in found if each]
+
+    def read(self, name: SegmentName) -> Segment:
+        """Raises BackupInvalid if the segment is missing, or has changed."""
+        try:
+            result = obstore.get(self._repository.store, name.path)
+            if result.meta["size"] > 2 * BODY_SIZE_BYTES_MAX:
+                raise SegmentInvalid("it is too large")
+            content = bytes(result.bytes())
+            if not content.startswith(_MAGIC):
+                raise SegmentInvalid("it is not a segment of a known format")
+            file = msgspec.msgpack.decode(memoryview(content)[len(_MAGIC) :], type=_File)
+            head = file.head.opened()
+            if digest(file.packed) != file.sha256:
+                raise SegmentInvalid("its body has changed")
+            if SegmentName.of(head) != name:
+                raise SegmentInvalid(f"it was signed as {SegmentName.of(head).path}")
+        except FileNotFoundError as error:
+            raise BackupInvalid(f"{name.path} is missing") from error
+        except (SegmentInvalid, msgspec.MsgspecError) as error:
+            raise BackupInvalid(f"{name.path} is damaged or forged: {error}") from error
+        except (BaseError, OSError) as error:
+            failure = self._repository.failure(error, name.path)
+            raise (BackupArchived(str(failure)) if is_archived(error) else failure) from error
+        return Segment(head, file.is_encrypted, file.packed)
+
+    def fetched(self, names: Iterable[SegmentName]) -> Generator[tuple[SegmentName, Future[Segment]]]:
+        """Read segments in parallel. Yields them in order; each future raises as `read`."""
+        ahead: deque[tuple[SegmentName, Future[Segment]]] = deque()
+        threads = ThreadPoolExecutor(_FETCHED_AHEAD_MAX)
+        try:
+            for name in names:
+                ahead.append((name, threads.submit(self.read, name)))
+                if len(ahead) == _FETCHED_AHEAD_MAX:
+                    yield ahead.popleft()
+            yield from ahead
+        finally:
+            threads.shutdown(wait=False, cancel_futures=True)
+
+    def delete(self, chain: str, names: Iterable[SegmentName]) -> None:
+        """Delete segments of a chain, and the folders that become empty."""
+        paths = (each.path for each in names)
+        while batch := list(islice(paths, _DELETED_AT_ONCE_MAX)):
+            self._repository.discard(batch)
+        if root := self._repository.root:
+            # The last folder may be in use by the archiver.
+            for folder in self._folders(chain)[:-1]:
+                with suppress(OSError):  # It is not empty.
+                    (root / _LOG / chain / folder).rmdir()
+
+
+@contextmanager
+def _failing(repository: Repository, path: str) -> Iterator[None]:
+    try:
+        yield
+    except (BaseError, OSError) as error:
+        raise repository.failure(error, path) from error
+
+
+def _listing(repository: Repository, folder: str) -> list[str]:
+    """The sorted names of the files and folders directly in `folder`. Raises RepositoryFailed.
+
+    Unlike a walk, this never skips an unreadable folder, which would make the archive look shorter.
+    """
+    with _failing(repository, folder):
+        if repository.root:
+            with suppress(FileNotFoundError), open_folder(repository.root, folder) as descriptor:
+                return sorted(os.listdir(descriptor))
+            return []
+        found = obstore.list_with_delimiter(repository.store, folder)
+    paths = [*found["common_prefixes"], *(each["path"] for each in found["objects"])]
+    return sorted(each.rstrip("/").rpartition("/")[2] for each in paths)

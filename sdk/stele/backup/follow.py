@@ -1,0 +1,275 @@
+"""The archiver: stores the leader's log as segments, and takes the base backups that they continue.
+
+It keeps no state of its own. The cluster's registration names the chain, and the destination shows how far
+that chain has come. So two archivers with one destination only store some entries twice.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from concurrent.futures import Future
+from dataclasses import dataclass
+
+import msgspec
+
+from stele.backup.archive import Archive
+from stele.backup.chains import read_chains
+from stele.backup.repository import Backup, BackupInvalid, ChainLink, RepositoryFailed
+from stele.backup.segment import Head, SegmentInvalid, Served, check_body
+from stele.client import BlockingClient, ServerFailed, SteleError, Unavailable
+from stele.common.errors import UsageError
+from stele.encryption import Recipients
+from stele.format.times import format_time
+from stele.wire.cluster import ArchivePosition
+
+POLL_S = 1.0
+HEARTBEAT_S = 300.0
+"""Without writes, an empty segment is stored this often, so that a restore can tell idle from dead."""
+
+BASE_INTERVAL_S = 86_400.0
+BASE_AFTER_SIZE_BYTES = 1 << 30
+"""A base is also taken after this many bytes of entries, which bounds the time of a replay."""
+
+BASE_LOOKUP_S = 3_600.0
+"""How often the archiver checks that the destination still has a base of its chain."""
+
+_RETRY_S_MIN = 0.25
+_RETRY_S_MAX = 5.0
+_BASE_RETRY_S_MIN = 2.0
+_BASE_RETRY_S_MAX = 600.0
+_REPORT_INTERVAL_S = 60.0
+
+_FAILURES = (SteleError, RepositoryFailed, BackupInvalid, UsageError)
+
+
+@dataclass
+class _Chain:
+    """The archiver's progress in one chain. The thread of bases shares it."""
+
+    position: ArchivePosition
+    base: ChainLink | None = None
+    stored_s: float = 0.0
+    size_bytes: int = 0
+    """The size of the entries since the last base."""
+
+    wanted: Future[Head] | None = None
+    """A base waits here for a stored segment that has the roots of all journals."""
+
+
+class Archiver:
+    """Archives one cluster.
+
+    `copy_base(whole)` stores the files of a backup, and returns its manifest. `check_place` raises if the
+    cluster must not use the destination. `report` gets lines for the operator. With `whole`, the archiver
+    begins with a base that shares no file with earlier bases.
+    """
+
+    def __init__(
+        self,
+        client: BlockingClient,
+        archive: Archive,
+        recipients: Recipients,
+        copy_base: Callable[[bool], Backup],
+        check_place: Callable[[], None],
+        report: Callable[[str], None],
+        *,
+        whole: bool = False,
+    ) -> None:
+        self._is_whole_due = whole
+        self._client = client
+        self._archive = archive
+        self._recipients = recipients
+        self._copy_base = copy_base
+        self._check_place = check_place
+        self._report = report
+        self._links: dict[str, ChainLink | None] = {}
+        """The links of the bases that were read, by id."""
+
+    def run(self, stopped: threading.Event) -> None:
+        """Archive until `stopped` is set.
+
+        Raises SteleError, RepositoryFailed and UsageError if it cannot begin, or the cluster refuses it.
+        """
+        chain, bases = self._joined(), _done()
+        ended, failures, reported_s = "", 0, 0.0
+        next_base_s = 0.0
+        while not stopped.is_set():
+            began_s = time.monotonic()
+            try:
+                if ended:
+                    chain, ended, next_base_s = self._joined(chain, ended), "", 0.0
+                pause_s = POLL_S if self._step(chain) else 0.0
+            except _FAILURES as error:
+                slug = error.slug if isinstance(error, SteleError) else None
+                if slug == "archiver-refused":
+                    raise
+                if slug in ("archive-gap", "archiver-unknown"):
+                    ended = slug
+                if not failures or began_s - reported_s >= _REPORT_INTERVAL_S:
+                    reported_s = began_s
+                    self._report(f"cannot archive; retrying: {error}")
+                # After a change of the leader, every second of a pause would risk a second of writes.
+                doublings = 0 if isinstance(error, Unavailable) else min(failures, 8)
+                failures += 1
+                stopped.wait(min(_RETRY_S_MIN * 2**doublings, _RETRY_S_MAX))
+                continue
+            if failures:
+                failures = 0
+                self._report("archiving again")
+            if bases.done():
+                bases.result()  # Raises an unexpected error of that thread.
+                if began_s >= next_base_s or _is_base_due(chain):
+                    next_base_s = began_s + BASE_LOOKUP_S
+                    bases = in_background(self._keep_base, chain, stopped)
+            stopped.wait(began_s + pause_s - time.monotonic())
+
+    def _joined(self, former: _Chain | None = None, why: str = "") -> _Chain:
+        """Register, and find the end of the registered chain in the destination."""
+        self._check_place()
+        destination = self._archive.destination_id()
+        chain_id = self._client.register_archiver(destination).chain
+        end = self._archive.end(chain_id)
+        # Another archiver may have bridged the gap.
+        is_broken = why == "archive-gap" and former is not None and former.position.chain == chain_id
+        if is_broken and former and (end is None or end.last <= (former.position.after or 0)):
+            chain_id, end = self._client.register_archiver(destination, broken=chain_id).chain, None
+        position = ArchivePosition(chain_id)
+        try:
+            if end is not None:
+                position = _advanced(position, self._archive.read(end).head, "")
+        except BackupInvalid as error:
+            self._report(f"warning: beginning another chain, because {error}")
+            position = ArchivePosition(self._client.register_archiver(destination, broken=chain_id).chain)
+        joined = _Chain(position, self._newest_base(position.chain))
+        if former is not None:
+            former.position = ArchivePosition("")
+        self._report(f"archiving into {self._archive.place}, chain {position.chain}")
+        return joined
+
+    def _step(self, chain: _Chain) -> bool:
+        """Fetch the next segment, and store it if it has news. Returns whether the leader has no more."""
+        wanted, position = chain.wanted, chain.position
+        asked = msgspec.structs.replace(
+            position,
+            cursor="" if wanted else position.cursor,
+            base_at_us=chain.base.at_us if chain.base else 0,
+        )
+        served, head = _opened(self._client.archive_segment(asked), asked)
+        now_s = time.monotonic()
+        if served.body or head.has_all_journals or now_s - chain.stored_s >= HEARTBEAT_S:
+            self._archive.store(served, head, self._recipients)
+            chain.stored_s = now_s
+            chain.size_bytes += len(served.body)
+        chain.position = _advanced(position, head, served.cursor)
+        if wanted and head.has_all_journals:
+            chain.wanted = None
+            wanted.set_result(head)
+        return head.is_current
+
+    def _keep_base(self, chain: _Chain, stopped: threading.Event) -> None:
+        """Take a base if the destination lacks a recent one. Retries until the archiver leaves the chain."""
+        pause_s = _BASE_RETRY_S_MIN
+        while (chain_id := chain.position.chain) and not stopped.is_set():
+            try:
+                known, chain.base = chain.base, self._newest_base(chain_id)
+                if chain.base != known:  # Another archiver has taken it.
+                    chain.size_bytes = 0
+                if self._is_whole_due or _is_base_due(chain):
+                    self._take_base(chain, stopped)
+            except _FAILURES as error:
+                self._report(f"warning: cannot take a base backup; retrying in {pause_s:.0f} s: {error}")
+                stopped.wait(pause_s)
+                pause_s = min(2 * pause_s, _BASE_RETRY_S_MAX)
+            else:
+                return
+
+    def _take_base(self, chain: _Chain, stopped: threading.Event) -> None:
+        size_bytes = chain.size_bytes
+        backup = self._copy_base(self._is_whole_due)
+        # The signed roots of a later segment are what proves the base's newest blocks.
+        chain.wanted = wanted = Future[Head]()
+        while not wanted.done():
+            if stopped.wait(_RETRY_S_MIN) or not chain.position.chain:
+                return
+        head = wanted.result()
+        continues = chain.base.continues if chain.base else self._continued(head)
+        link = ChainLink(head.chain, head.at_us, continues)
+        backup = self._archive.bases.complete(msgspec.structs.replace(backup, link=link))
+        self._links[backup.id] = chain.base = link
+        chain.size_bytes -= size_bytes
+        self._is_whole_due = False
+        self._report(f"stored the base {backup.id}, which restores from {format_time(head.at_us)} on")
+
+    def _continued(self, head: Head) -> dict[str, int]:
+        """The other chains whose newest blocks the cluster has, each with the time of this comparison."""
+        found = {}
+        for each in read_chains(self._archive):
+            if each.id != head.chain and each.bases and each.end:
+                try:
+                    journals = self._archive.read(each.end).head.journals
+                except BackupInvalid as error:
+                    self._report(
+                        f"warning: cannot tell whether the cluster has all writes of {each}: {error}"
+                    )
+                    continue
+                if self._client.compare_journals(journals).continues:
+                    found[each.id] = head.at_us
+        return found
+
+    def _newest_base(self, chain_id: str) -> ChainLink | None:
+        bases = self._archive.bases
+        for manifest in reversed(bases.manifests().values()):
+            if manifest.id not in self._links:
+                backup = bases.outline(manifest)
+                self._links[manifest.id] = (backup and backup.link) or None
+            if (link := self._links[manifest.id]) and link.chain == chain_id:
+                return link
+        return None
+
+
+def _is_base_due(chain: _Chain) -> bool:
+    if chain.base is None or chain.size_bytes >= BASE_AFTER_SIZE_BYTES:
+        return True
+    return abs(chain.position.at_us - chain.base.at_us) >= BASE_INTERVAL_S * 1_000_000
+
+
+def _advanced(position: ArchivePosition, head: Head, cursor: str) -> ArchivePosition:
+    return ArchivePosition(position.chain, head.last, head.end.hex(), head.at_us, cursor)
+
+
+def _opened(response: bytes, asked: ArchivePosition) -> tuple[Served, Head]:
+    """Decode the leader's response. Raises ServerFailed unless it is the intact next segment."""
+    try:
+        served = msgspec.msgpack.decode(response, type=Served)
+        head = served.head.opened()
+        check_body(head, served.body)
+    except (msgspec.MsgspecError, SegmentInvalid) as error:
+        raise ServerFailed(f"the response is not an intact segment: {error}") from error
+    follows = asked.after is None or (head.after, head.previous.hex()) == (asked.after, asked.previous)
+    if head.chain != asked.chain or not follows:
+        raise ServerFailed(f"the response is not the segment after entry {asked.after}")
+    return served, head
+
+
+def in_background(work: Callable[..., None], *arguments: object) -> Future[None]:
+    """Run `work` on a thread that does not delay the exit of the process, unlike an executor's."""
+    future: Future[None] = Future()
+
+    def run() -> None:
+        try:
+            work(*arguments)
+        except BaseException as error:
+            future.set_exception(error)
+        else:
+            future.set_result(None)
+
+    threading.Thread(target=run, daemon=True).start()
+    return future
+
+
+def _done() -> Future[None]:
+    future: Future[None] = Future()
+    future.set_result(None)
+    return future

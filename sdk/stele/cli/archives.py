@@ -1,0 +1,322 @@
+"""stele backup follow and unfollow, and what list, verify and prune do with the log archive."""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+from collections.abc import Iterator
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import datetime
+from itertools import takewhile
+from typing import Annotated
+
+from cyclopts import Parameter
+from cyclopts.validators import Number
+from obstore.exceptions import PermissionDeniedError
+
+from stele.backup.archive import Archive
+from stele.backup.chains import Base, Chain, history_ends, needed_by, reach_of, read_chains, staying_bases
+from stele.backup.follow import Archiver, in_background
+from stele.backup.repository import Backup, BackupArchived, BackupInvalid, Repository, RepositoryFailed
+from stele.backup.segment import Head
+from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, recipients_of
+from stele.cli.backup_places import check_successors, opened, private_files, verify_files
+from stele.cli.connection import SESSION, Flag, Output, Session
+from stele.cli.encryption import RecipientTexts
+from stele.cli.exits import Exit, InputError, UsageError, complain
+from stele.cli.progress import progress_bar
+from stele.common.object_store import versioning_warning
+from stele.encryption import Identities
+from stele.format.times import format_time
+from stele.format.wording import plural
+
+BASE_COLUMNS = ("base", "node", "size_bytes", "encrypted", "restores_from", "restores_until", "chain")
+
+_NEW_BASE = "stele backup follow --whole"
+
+
+def follow(
+    place: str,
+    /,
+    *,
+    whole: Flag = False,
+    reuse_days: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
+    recipient: RecipientTexts = (),
+    plain: Flag = False,
+    session: Session = SESSION,
+) -> None:
+    """Archive every write within about a second, until SIGTERM. A preview.
+
+    Needs the role backup. It stores signed segments of the Raft log, and takes a base backup daily and after
+    a gap. It never overwrites or deletes. The nodes keep their log for it, and raise an alarm if it stops,
+    until you run stele backup unfollow. Without --recipient, the public keys come from
+    STELE_BACKUP_RECIPIENTS. To restore, run steled restore.
+
+    Parameters
+    ----------
+    place
+        A directory, or a URL: s3://bucket/folder, gs://…, az://…; credentials come from the environment.
+    whole
+        Take a base at once, and copy all files again. Use it after stele backup verify has found damage.
+    reuse_days
+        Copy a file of a base again if it was stored more than this many days ago. Use it if the bucket locks,
+        archives or expires objects by their age.
+    plain
+        Do not encrypt, although the place holds encrypted backups or the environment names recipients.
+    """
+    recipients = recipients_of(recipient, plain=plain)
+    describe_cluster(session)  # Without access to the cluster, nothing is created.
+    with private_files(), opened(place, create=True) as repository, session.open() as client:
+        archive = Archive(repository, create=True)
+        # The thread of bases has a repository of its own.
+        copier = NodeCopier(session, Archive(repository).bases, recipients, reuse_days, only_adds=True)
+
+        def check() -> None:
+            cluster = describe_cluster(session)
+            for each in (repository, Archive(repository).bases):
+                earlier = cluster.earlier_backups(each)
+                check_place(place, earlier, cluster, is_confirmed=bool(recipients) or plain)
+
+        def copy_base(is_whole: bool) -> Backup:
+            cluster = describe_cluster(session)
+            return copier.copy(cluster, cluster.earlier_backups(copier.repository), None, whole=is_whole)[0]
+
+        archiver = Archiver(client, archive, recipients, copy_base, check, complain, whole=whole)
+        stopped = threading.Event()
+        try:
+            # A request to a bucket may block for minutes, and signals must not wait for it.
+            in_background(archiver.run, stopped).result()
+        except KeyboardInterrupt as interrupt:
+            if interrupt.args == (signal.SIGTERM,):
+                os._exit(Exit.OK)
+            raise
+        finally:
+            stopped.set()
+
+
+def unfollow(*, session: Session = SESSION) -> None:
+    """End the archiver's registration, so that the nodes no longer wait for it.
+
+    Needs the role backup. A running archiver stops, and registers again if it is restarted. The archive
+    stays, and can restore the times up to now.
+    """
+    with session.open() as client:
+        client.unregister_archiver()
+    complain("the cluster has no archiver now: later writes are lost with the cluster until the next backup")
+
+
+def archive_in(repository: Repository) -> Archive | None:
+    """The destination's archive. Warns if the credentials are only good for its backups."""
+    try:
+        return Archive.find(repository)
+    except RepositoryFailed as error:
+        if not isinstance(error.__cause__, PermissionDeniedError):
+            raise
+        complain(f"warning: cannot look for an archive: {error}")
+        return None
+
+
+def _chains(archive: Archive) -> list[Chain]:
+    """Read the chains, and warn of unreadable bases."""
+    chains = read_chains(archive)
+    for why in archive.bases.unreadable.values():
+        complain(why)
+    return chains
+
+
+def _point_out_choices(chains: list[Chain]) -> None:
+    """Warn of what would stop a restore without options."""
+    if len(ends := history_ends(chains)) > 1:
+        complain(
+            f"warning: the archive has {len(ends)} histories that may have diverged, as after a restore or a "
+            f"rehearsal: {'; '.join(map(str, ends))}. A restore needs --backup. Each history stays with its "
+            "erased contents until you run stele backup prune --abandon with its newest base"
+        )
+    if chains and not chains[-1].bases:
+        complain(
+            f"warning: the archive's newest writes, up to {format_time(chains[-1].until_us)}, cannot be "
+            "restored until stele backup follow has stored a base"
+        )
+
+
+def list_archive(archive: Archive, output: Output | None) -> None:
+    """Print the times that each base can restore. Without `output`, summarize them on standard error."""
+    chains = _chains(archive)
+    incomplete = archive.bases.incomplete([base.backup for each in chains for base in each.bases])
+    rows = []
+    for chain in chains:
+        reach = reach_of(archive, chain)
+        for backup, link in chain.bases:
+            until_us = None if backup.id in incomplete else reach[backup.id]
+            times = [format_time(link.at_us), format_time(until_us)] if until_us else [None, None]
+            shown = [backup.id, backup.node, backup.size_bytes, bool(backup.recipients), *times, chain.id]
+            rows.append(dict(zip(BASE_COLUMNS, shown, strict=True)))
+            if until_us != chain.until_us:
+                complain(f"warning: the base {backup.id} lacks a file or a segment: run stele backup verify")
+    if output is not None:
+        output.printer().items(rows, BASE_COLUMNS)
+    else:
+        complain(
+            f"the archive has {plural(len(rows), 'base')}: add --archive for the times that they restore"
+        )
+    _point_out_choices(chains)
+
+
+def verify_archive(archive: Archive, base_id: str | None) -> None:
+    """Read the bases, or one of them, and all later segments. Raises BackupInvalid and InputError."""
+    chains = _chains(archive)
+    unreadable = {each for each in archive.bases.unreadable if base_id in (None, each)}
+    chosen = [
+        each._replace(bases=[b for b in each.bases if base_id in (None, b.backup.id)]) for each in chains
+    ]
+    failed, damaged = verify_files(archive.bases, [base.backup for each in chosen for base in each.bases])
+    faults = len(damaged | (unreadable - archive.bases.archived))
+    unchecked = len(failed | unreadable) - faults
+    for chain in (each for each in chosen if each.bases):
+        errors = list(_faults_of(archive, chain))
+        for error in errors:
+            complain(str(error))
+        archived = sum(isinstance(each, BackupArchived) for each in errors)
+        faults, unchecked = faults + len(errors) - archived, unchecked + archived
+        if not errors and not any(each.backup.id in failed for each in chain.bases):
+            complain(f"the archive is intact from {chain}")
+    _point_out_choices(chains)
+    if faults:
+        raise BackupInvalid(
+            f"the archive has {plural(faults, 'fault')}. A restore stops at a fault, unless it begins with a "
+            f"later base: to take one now, restart the archiver as {_NEW_BASE}"
+        )
+    if unchecked:
+        raise InputError("a part of the archive was not checked: retrieve its files")
+    if not any(each.bases for each in chosen):
+        raise InputError("the archive has no base yet, so it can restore nothing")
+
+
+def _faults_of(archive: Archive, chain: Chain) -> Iterator[BackupInvalid]:
+    """Read a chain from its first base on, and yield each damaged segment and each gap."""
+    index, former = chain.bases[0].backup.applied_index, None
+    until_us = 0
+    fetched = archive.fetched(needed_by(archive, chain.bases[0]))
+    with closing(fetched), progress_bar(f"Verifying the chain {chain.id}", "segments") as bar:
+        for count, (name, future) in enumerate(fetched, start=1):
+            if name.after > index:
+                yield BackupInvalid(f"the entries {index + 1} to {name.after} are missing before {name.path}")
+            index, until_us = name.last, max(until_us, name.at_us)
+            try:
+                segment = future.result()
+                if not segment.is_encrypted:
+                    segment.body(Identities())
+            except BackupInvalid as error:
+                yield error
+            else:
+                if former is not None and _contradicts(segment.head, former):
+                    yield BackupInvalid(f"{name.path} belongs to another history than the segment before it")
+                former = segment.head
+            bar.update(count)
+    if until_us < chain.bases[-1].link.at_us:
+        yield BackupInvalid(f"the segments of the base {chain.bases[-1].backup.id} are missing")
+
+
+def _contradicts(head: Head, former: Head) -> bool:
+    hashes = {head.after: head.previous, head.last: head.end}
+    return hashes.get(former.last, former.end) != former.end
+
+
+@dataclass
+class Pruning:
+    """What a prune deletes from an archive. `staying` has the bases that stay, by chain.
+
+    `abandoned` are the ids given to --abandon that name a history of the archive.
+    """
+
+    archive: Archive
+    chains: list[Chain]
+    staying: dict[str, list[Base]]
+    abandoned: set[str]
+    has_base: bool
+    """Whether a complete base stays."""
+
+    is_by_age: bool
+
+    def run(self, *, delete_unreadable: bool) -> None:
+        """Raises RepositoryFailed."""
+        archive, bases = self.archive, self.archive.bases
+        if self.is_by_age or self.abandoned:
+            if delete_unreadable:
+                bases.remove_unreadable()
+            elif bases.unreadable:
+                bases.remove([])  # Refuses, because such a base may need any file or segment.
+            self._delete()
+        else:
+            complain("the archive was not pruned: add --keep-days")
+        left = read_chains(archive)
+        if starts := [each.bases[0].link.at_us for each in left if each.bases]:
+            complain(f"the oldest time that the archive can restore is {format_time(min(starts))}")
+        _point_out_choices(left)
+
+    def _delete(self) -> None:
+        archive, bases = self.archive, self.archive.bases
+        leaving = [
+            b.backup for each in self.chains for b in each.bases if b not in self.staying.get(each.id, [])
+        ]
+        if leaving and bases.keeps_versions(*leaving):
+            complain(f"warning: {versioning_warning(archive.place, 'pruned bases and segments')}")
+        # An interrupted prune must leave a base that can be abandoned again, and no base without segments.
+        for chain in self.chains:
+            if chain.id not in self.staying:
+                archive.delete(chain.id, archive.names(chain.id))
+        bases.remove(leaving)
+        for chain_id, (first, *_) in ((each, kept) for each, kept in self.staying.items() if kept):
+            old = takewhile(lambda name: name.last <= first.backup.applied_index, archive.names(chain_id))  # noqa: B023
+            archive.delete(chain_id, (each for each in old if not first.needs(each)))
+        if recent := bases.remove_orphans():
+            complain(
+                f"kept {plural(recent, 'file')} of an unfinished base, which may still be running. They can "
+                "contain erased contents: prune again after a day"
+            )
+
+
+def plan_pruning(
+    archive: Archive, since: datetime | None, abandon: tuple[str, ...], cluster: str | None
+) -> Pruning:
+    """Choose what stays: everything from `since` on, or for None all but the abandoned histories.
+
+    Deletes nothing. Raises BackupInvalid if the bases that would stay are damaged, and UsageError.
+    """
+    chains = _chains(archive)
+    backups = [base.backup for each in chains for base in each.bases]
+    if cluster is not None and not any(cluster in (each.cluster, each.cluster_id) for each in backups):
+        since = None  # The archive is another cluster's.
+    incomplete = archive.bases.incomplete(backups)
+    ends = history_ends(chains)
+    dropped = [each for each in ends if each.bases[-1].backup.id in abandon]
+    if dropped and dropped == ends:
+        raise UsageError("--abandon would delete the archive's newest base: keep one history")
+    kept_ends = [each for each in ends if each not in dropped]
+    gone = [
+        each
+        for each in chains
+        if each in dropped
+        or (any(end.continues(each) for end in dropped) and not any(end.continues(each) for end in kept_ends))
+    ]
+    kept = [each for each in chains if each not in gone]
+    if since is None:
+        staying = {each.id: each.bases for each in kept}
+    else:
+        staying = staying_bases(kept, round(since.timestamp() * 1_000_000), incomplete)
+    complete = {
+        each: [b.backup for b in bases if b.backup.id not in incomplete] for each, bases in staying.items()
+    }
+    for chain in chains:
+        if leaving := [each.backup for each in chain.bases if each not in staying.get(chain.id, [])]:
+            heirs = [each for each in kept if each == chain or chain in gone or each.continues(chain)]
+            successors = [backup for each in heirs for backup in complete.get(each.id, [])]
+            if not successors:
+                raise BackupInvalid(
+                    f"nothing was deleted, because no complete base would stay: run {_NEW_BASE} first"
+                )
+            check_successors(archive.bases, successors, leaving, _NEW_BASE)
+    abandoned = {each.bases[-1].backup.id for each in dropped}
+    return Pruning(archive, chains, staying, abandoned, any(complete.values()), since is not None)

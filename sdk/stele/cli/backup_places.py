@@ -1,0 +1,103 @@
+"""What the commands on backups and on the archive share: opening a destination, and reading its files."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import reduce
+
+import msgspec
+from obstore.exceptions import PermissionDeniedError
+
+from stele.backup.repository import (
+    Backup,
+    BackupArchived,
+    BackupInvalid,
+    Repository,
+    RepositoryFailed,
+    RepositoryUnreachable,
+)
+from stele.backup.restore import NotEmpty, NotWritten, SharedFiles
+from stele.cli.exits import InputError, complain
+from stele.cli.progress import progress_bar
+from stele.client import Unavailable, VerificationFailed
+
+
+@contextmanager
+def opened(place: str, *, create: bool = False) -> Iterator[Repository]:
+    """Open the backup repository at `place`. On exit, print which backups are unreadable."""
+    try:
+        repository = Repository(place, create=create)
+        try:
+            yield repository
+        finally:
+            for why in repository.unreadable.values():
+                complain(why)
+    except RepositoryUnreachable as error:
+        raise Unavailable(str(error)) from error
+    except (RepositoryFailed, NotEmpty, NotWritten, BackupArchived) as error:
+        raise InputError(str(error)) from error
+    except BackupInvalid as error:
+        raise VerificationFailed(f"{place}: {error}") from error
+
+
+@contextmanager
+def private_files() -> Iterator[None]:
+    """Create files for their owner only. obstore has no parameter for the mode."""
+    former = os.umask(0o077)
+    try:
+        yield
+    finally:
+        os.umask(former)
+
+
+@contextmanager
+def bytes_of(size_bytes: int, title: str) -> Iterator[Callable[[int], None]]:
+    """Show a progress bar. Yields a function that takes the size of each further piece."""
+    done = 0
+    with progress_bar(title, "bytes", total=size_bytes) as bar:
+
+        def progress(size_bytes: int) -> None:
+            nonlocal done
+            done += size_bytes
+            bar.update(done, completed=done)
+
+        yield progress
+
+
+def check_successors(
+    repository: Repository, staying: list[Backup], leaving: list[Backup], remake: str
+) -> None:
+    """Before pruning, raise BackupInvalid unless a backup in `staying` has intact files.
+
+    To read only changed data, the check skips any file that every backup in `leaving` also uses.
+    `remake` is the command that makes an intact backup.
+    """
+    shared = reduce(set.intersection, (set(map(each.path_of, each.files)) for each in leaving))
+    for backup in staying:
+        own = [each for each in backup.files if backup.path_of(each) not in shared]
+        files = SharedFiles(repository, [msgspec.structs.replace(backup, files=own)])
+        try:
+            if not any(files.damage(lambda _: None)):
+                return
+        except RepositoryFailed as error:
+            if not isinstance(error.__cause__, PermissionDeniedError):
+                raise
+            complain(f"warning: cannot check the backups that stay, so run stele backup verify: {error}")
+            return
+    raise BackupInvalid(
+        f"nothing was deleted, because the backups that would stay are damaged, up to {staying[-1].id}: run "
+        f"{remake} first. stele backup verify names the files"
+    )
+
+
+def verify_files(repository: Repository, backups: list[Backup]) -> tuple[set[str], set[str]]:
+    """Read all files of the backups, and print what is wrong. Returns the failed and the damaged ids."""
+    files, failed = SharedFiles(repository, backups), set[str]()
+    with bytes_of(files.size_bytes, f"Verifying {repository.place}") as progress:
+        for what, needed_by in files.damage(progress):
+            failed |= needed_by
+            others = f" and {len(needed_by) - 1} others" if len(needed_by) > 1 else ""
+            complain(f"{what}; needed by {max(needed_by)}{others}")
+    return failed, files.damaged
