@@ -67,7 +67,9 @@ class Follower:
         started = threading.Event()
 
         def archiver(client, archive, recipients, copy_base, check, _, **more):
-            made = follow.Archiver(client, archive, recipients, copy_base, check, self.lines.append, **more)
+            self.archiver = made = follow.Archiver(
+                client, archive, recipients, copy_base, check, self.lines.append, **more
+            )
             run, step = made.run, made._step
 
             def counted(chain):
@@ -184,7 +186,7 @@ class NewNode:
             assert not list(self.data_dir.rglob("*.sst")), "a failed restore has left contents"
         return self
 
-    def keys(self, ledger="books"):
+    def documents(self, ledger="books"):
         assert self.code == 0, self.text
         return keys_in(self.data_dir, ledger)
 

@@ -11,7 +11,7 @@ import pytest
 
 from node.cli import checked_restore, restore_command
 from node.trust.keys.key_rotation import add_log_key, rotate_log
-from stele.client import Conflict, SteleError
+from stele.client import Conflict, Gone
 from stele.format.times import format_time, parse_time
 from tests.advice.following import advised
 from tests.archive.archiving import NewNode, now, roots_of, segments_in, steled, succeeds
@@ -48,8 +48,8 @@ def test_everything_after_the_base_comes_back(site):
     assert books.attachments("t", "with-file")[0].sha256 == file.sha256
     with pytest.raises(Conflict):
         books.erase("t", "before", "all", reason="asked")
-    with pytest.raises(SteleError, match="erased"):
-        books.get("t", "erased", version=1)
+    with pytest.raises(Gone):
+        books.get("t", "erased", version=0)
     assert site.node.alarms().keys() <= {"expiry-paused"}  # The new cluster has no archiver yet.
 
 
@@ -68,7 +68,7 @@ def test_a_key_rotation_and_an_import_lie_between_base_and_end(site, new_site):
     follower = site.follow(until_base=False)  # The new key also signs the entries from before the rotation.
     follower.catch_up()
     restored = site.restore()
-    assert (restored.keys(), restored.keys("moved")) == (["new key", "old key"], ["imported"])
+    assert (restored.documents(), restored.documents("moved")) == (["new key", "old key"], ["imported"])
 
 
 def test_an_encrypted_archive_needs_the_identity_only_to_restore(site):
@@ -83,7 +83,7 @@ def test_an_encrypted_archive_needs_the_identity_only_to_restore(site):
     assert sum(b"age-encryption.org" in each.read_bytes() for each in segments_in(site.place)) >= 2
     succeeds(site.stele("backup", "verify", site.place))
     site.restore().refused(2, "--identity")
-    assert site.restore("--identity", site.folder / "identity").keys() == ["a"]
+    assert site.restore("--identity", site.folder / "identity").documents() == ["a"]
     readable = site.stele("backup", "follow", site.place)
     assert (readable.code, "--plain" in readable.err) == (2, True)
 
@@ -91,11 +91,11 @@ def test_an_encrypted_archive_needs_the_identity_only_to_restore(site):
 def test_a_backup_without_an_archive_is_checked_with_a_policy_or_the_log_key(site, new_site):
     site.put("a")
     succeeds(site.stele("backup", "create", site.place))
-    assert site.restore().keys() == ["a"]
+    assert site.restore().documents() == ["a"]
     site.restore("--until", now()).refused(2, "needs an archive")
     node = site.new_node()
     (option,) = advised(r"add (--[a-z-]+)", node.restore(site.place).refused(2))
-    assert node.restore(site.place, option).keys() == ["a"]
+    assert node.restore(site.place, option).documents() == ["a"]
     stranger = new_site()
     stranger.new_node().restore(site.place, option).refused(1, "$system: failed")
     site.new_node().restore(site.place, "--policy", stranger.policy).refused(1, "$system: failed")
@@ -107,12 +107,12 @@ def test_a_newer_backup_beside_the_archive_is_not_passed_over(site):
     site.put("a")
     follower.catch_up()
     follower.stop()
-    assert site.restore().keys() == ["a"]
+    assert site.restore().documents() == ["a"]
     site.put("b")
     succeeds(site.stele("backup", "create", site.place))
     text = site.restore().refused(2, "is newer")
-    assert site.restore(*advised(r"that backup with (--backup [\w.]+)", text)).keys() == ["a", "b"]
-    assert site.restore(*advised(r"the archive with (--backup [\w.]+)", text)).keys() == ["a"]
+    assert site.restore(*advised(r"that backup with (--backup [\w.]+)", text)).documents() == ["a", "b"]
+    assert site.restore(*advised(r"the archive with (--backup [\w.]+)", text)).documents() == ["a"]
 
 
 @pytest.mark.parametrize("step", [(checked_restore.fsck, "check"), (restore_command, "recover")])
@@ -126,14 +126,14 @@ def test_an_interrupted_restore_is_repeated(site, step):
     with patch.object(*step, side_effect=KeyboardInterrupt), patch("tempfile.TemporaryDirectory.cleanup"):
         assert "run the command again" in node.restore(*options).text
     for _ in range(2):
-        assert node.restore(*options).keys() == ["a"]
+        assert node.restore(*options).documents() == ["a"]
         assert "the data is complete up to" in node.text
     assert {each.name for each in node.data_dir.iterdir()} == {"store", "lock", "synced"}
 
     other = (*options, "--until", format_time(site.chains()[0].bases[0].link.at_us), "--yes")
     assert "move that folder out" in node.restore(*other).text
     shutil.move(node.data_dir / "store", site.folder / "moved")
-    assert node.restore(*other).keys() == []
+    assert node.restore(*other).documents() == []
     site.replace_by(node)
     site.put("only here")
     site.stop()
@@ -169,14 +169,14 @@ def test_an_earlier_time_lists_what_it_undoes_and_asks(site):
     ):
         assert act in text
     early = site.restore("--until", before, "--yes")
-    assert (early.keys(), early.keys("shop")) == (["erased", "held"], [])
+    assert (early.documents(), early.documents("shop")) == (["erased", "held"], [])
     assert f"complete up to {before}" in early.text
     (until,) = advised(r"For all of them, restore with --until (\S+)", early.text)
     with patch.object(restore_command, "is_agreed", return_value=False):
         site.restore("--until", until).refused(2, "nothing was restored")
     with patch.object(restore_command, "is_agreed", return_value=True):
         whole = site.restore("--until", until)
-    assert whole.keys("shop") == ["last"]
+    assert whole.documents("shop") == ["last"]
     assert "shop: equal to the record of its deletion" in whole.text
     too_late = site.restore("--until", format_time(parse_time(until) + 1), "--yes")
     assert "shop" not in roots_of(too_late.data_dir)
@@ -203,4 +203,4 @@ def test_the_wrong_log_key_is_corrected_without_another_download(site, new_site)
     options = site.place, "--policy", site.policy
     (option,) = advised("is lost, (--[a-z-]+)", node.restore(*options).text)
     with patch.object(checked_restore, "restore", side_effect=AssertionError):
-        assert node.restore(*options, option).keys() == ["a"]
+        assert node.restore(*options, option).documents() == ["a"]

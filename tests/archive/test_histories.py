@@ -1,0 +1,203 @@
+"""Several histories in one archive, pruning, and the commands of release 0.6.0."""
+
+import shutil
+import subprocess
+from datetime import UTC, datetime
+from unittest.mock import patch
+
+import pytest
+
+from stele.backup import follow
+from stele.cli import backups
+from stele.format.times import datetime_of, format_time
+from tests.advice.following import advised
+from tests.archive.archiving import now, segments_in, succeeds
+from tests.forks import environment_of
+from tests.node.served import ServedNode
+from tests.releases import V0_6, python_command, tree_of
+
+pytestmark = pytest.mark.system
+
+
+def archive(site, *keys, **options):
+    """Run an archiver until it has a new base and then these documents."""
+    follower = site.follow(**options)
+    site.put(*keys)
+    follower.catch_up()
+    follower.stop()
+
+
+def files_in(place):
+    return {each for each in (place / "archive").rglob("*") if each.is_file()}
+
+
+def prune_since(site, since_us, *options):
+    """Prune with the number of days that reaches back to a time."""
+    with patch.object(backups, "datetime", wraps=datetime) as clock:
+        clock.now.return_value = datetime_of(since_us)
+        return site.stele("backup", "prune", site.place, "--keep-days", 0, *options)
+
+
+def test_a_restored_cluster_continues_the_archive(site):
+    archive(site, "first")
+    site.replace_by(site.restore())
+    succeeds(site.stele("policy", "make", "books", "--required", 1, "-o", site.policy))
+    archive(site, "second")
+    assert site.restore().documents() == ["first", "second"]
+    assert "warning" not in succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0)).err
+    assert len(site.chains()) == 1
+    assert site.restore().documents() == ["first", "second"]
+
+
+def test_two_restores_from_one_archive_are_never_mixed(site):
+    archive(site, "shared")
+    for restored, key in zip([site.restore(), site.restore()], ("left", "right"), strict=True):
+        site.replace_by(restored)
+        archive(site, key)
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    text = site.new_node().restore(site.place, "--log-key-only").refused(2, "--backup")
+    left, right = (each.bases[-1].backup.id for each in site.chains())
+    for base, key in ((left, "left"), (right, "right")):
+        assert base in text
+        assert site.new_node().restore(site.place, "--log-key-only", "--backup", base).documents() == [
+            key,
+            "shared",
+        ]
+    prune = "backup", "prune", site.place, "--keep-days", 9
+    assert site.stele(*prune, "--abandon", left, "--abandon", right).code == 2
+    succeeds(site.stele(*prune, "--abandon", left))
+    assert site.new_node().restore(site.place, "--log-key-only").documents() == ["right", "shared"]
+
+
+@pytest.mark.parametrize("writes", [1, 30], ids=["shorter log", "longer log"])
+def test_a_node_that_went_back_without_a_recovery_begins_another_history(site, writes):
+    site.follow().stop()
+    data_dir, copy = site.node.config.data_dir, site.folder / "copy"
+    site.stop()
+    shutil.copytree(data_dir, copy)
+    site.restart()
+    archive(site, *(f"lost {each}" for each in range(5)), until_base=False)
+    site.stop()
+    site.start(ServedNode(site.folder, {"data_dir": copy}))
+    site.put(*map(str, range(writes)))
+    archive(site)
+    site.restore().refused(2, "diverged")
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    assert len(site.restore("--backup", site.chains()[0].bases[-1].backup.id).documents()) == 5
+
+
+def test_two_clones_that_continue_one_chain_are_not_mixed(site):
+    site.follow().stop()
+    site.stop()
+    shutil.copytree(site.node.config.data_dir, site.folder / "clone")
+    second = shutil.copytree(site.place, site.folder / "second")
+    site.restart()
+    archive(site, "left", until_base=False)
+    site.stop()
+    site.start(ServedNode(site.folder, {"data_dir": site.folder / "clone"}))
+    archive(site, "right", place=second, until_base=False)
+    shutil.copytree(second, site.place, dirs_exist_ok=True)
+    site.restore().refused(1, "another history")
+
+
+def test_prune_keeps_every_time_since_the_given_days(site):
+    times = []
+    for key in "abc":
+        archive(site, key, whole=True)
+        times.append(site.chains()[0].until_us)
+    follower = site.follow(until_base=False)
+    first, second, third = site.chains()[0].bases
+    assert "add --keep-days" in succeeds(site.stele("backup", "prune", site.place, "--keep", 1)).err
+    assert len(site.chains()[0].bases) == 3
+
+    count = len(segments_in(site.place))
+    pruned = succeeds(prune_since(site, times[1]))
+    assert f"can restore is {format_time(second.link.at_us)}" in pruned.err
+    assert (site.chains()[0].bases, len(segments_in(site.place)) < count) == ([second, third], True)
+    assert site.restore("--until", format_time(times[1]), "--yes").documents() == ["a", "b"]
+    site.restore("--until", format_time(times[0]), "--yes").refused(2, "not known to be complete")
+    assert not any(first.backup.id in str(each) for each in files_in(site.place))
+
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    site.put("d")
+    follower.catch_up()
+    succeeds(site.stele("backup", "verify", site.place))
+    assert site.restore().documents() == [*"abcd"]
+
+
+def test_prune_removes_erased_contents_with_their_segments(site):
+    follower = site.follow()
+    site.put("secret")
+    succeeds(site.stele("erasure", "create", "books", "t", "secret", "--all", "--reason", "x", "--wait"))
+    follower.stop()
+    with_secret = set(segments_in(site.place))
+    archive(site, whole=True)
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    assert not with_secret & set(segments_in(site.place))
+
+
+@pytest.mark.parametrize("damage", ["missing", "changed"])
+def test_prune_keeps_the_last_sound_base(site, damage):
+    archive(site, "a")
+    archive(site, "b", whole=True)
+    older, newer = site.chains()[0].bases
+    file = (
+        site.place
+        / "archive/bases"
+        / newer.backup.path_of(max(newer.backup.files, key=lambda each: each.size_bytes))
+    )
+    file.unlink() if damage == "missing" else file.write_bytes(file.read_bytes()[::-1])
+    site.stele("backup", "prune", site.place, "--keep-days", 0)
+    site.restore().refused(1)
+    assert site.restore("--backup", older.backup.id).documents() == ["a", "b"]
+    assert (
+        advised("restart the archiver as (.*)", site.stele("backup", "verify", site.place).err)[-1]
+        == "--whole"
+    )
+    archive(site, whole=True)
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    succeeds(site.stele("backup", "verify", site.place))
+
+
+def test_the_archiver_replaces_a_base_that_was_deleted(site, monkeypatch):
+    monkeypatch.setattr(follow, "BASE_LOOKUP_S", 0.0)
+    follower = site.follow()
+    shutil.rmtree(site.place / "archive/bases/backups")
+    follower.until_said("stored the base", 2)
+    assert site.restore().documents() == []
+
+
+def test_backups_beside_the_archive_are_pruned_by_age_or_abandoned(site):
+    def create():
+        return succeeds(site.stele("backup", "create", site.place, "-o", "json")).json["id"]
+
+    def listed():
+        return [each["id"] for each in succeeds(site.stele("backup", "list", site.place, "-o", "json")).json]
+
+    create()
+    since_us = round(datetime.now(UTC).timestamp() * 1e6)
+    recent = [create(), create()]
+    archive(site, "a")
+    assert f"remains is {recent[0]}" in succeeds(prune_since(site, since_us)).err
+    assert listed() == recent
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 9, "--abandon", recent[1]))
+    assert (listed(), site.restore("--until", now()).code) == ([], 2)
+    assert "steled restore" in site.stele("backup", "restore", site.place, site.folder / "data2").err
+
+
+def test_release_0_6_neither_deletes_nor_restores_a_part_of_the_archive(site):
+    def old(*arguments):
+        command = python_command(tree := tree_of(V0_6), "-m", "stele.cli", "backup", *arguments)
+        environment = environment_of(tree) | {"STELE_ENDPOINTS": site.node.url}
+        return subprocess.run(command, env=environment, capture_output=True, check=False).returncode
+
+    archive(site, "a")
+    archive(site, "b", whole=True)
+    files = files_in(site.place)
+    for place in (site.place, site.place / "archive/bases"):
+        assert old("restore", place, site.folder / "old") != 0
+        assert old("prune", place, "--keep", 1, "--delete-unreadable") != 0
+    for _ in range(2):
+        assert old("create", site.place) == 0
+    assert old("prune", site.place, "--keep", 1, "--delete-unreadable") == 0
+    assert files_in(site.place) == files
