@@ -15,6 +15,7 @@ from cyclopts import App, Parameter, validators
 
 from bench import (
     application,
+    archive,
     attachment,
     backup,
     balance,
@@ -524,6 +525,26 @@ def backup_command(
     data: folder for the cluster's data; by default a temporary one under var/
     """
     _with_stele(lambda stele: backup.run(stele, documents, file_mib, _show), data)
+
+
+@app.command(name="archive")
+def archive_command(
+    *,
+    documents: Documents = limits.BACKUP_DOCUMENTS,
+    seconds: Seconds = limits.SECONDS_A_MEASUREMENT,
+    rounds: Repeats = limits.ARCHIVE_ROUNDS,
+    data: Path | None = None,
+) -> None:
+    """Measure what an archiver costs writers, its memory, and the time of a restore.
+
+    Parameters
+    ----------
+    documents: number of documents in the base; a tenth as many single puts follow it
+    seconds: duration of each measurement of puts
+    rounds: how often the clusters with and without an archiver take turns
+    data: folder for the clusters' data; by default a temporary one under var/
+    """
+    _with_folder(lambda folder: uvloop.run(archive.run(folder, documents, seconds, rounds, _show)), data)
 
 
 @app.command(name="attachment")

@@ -1,0 +1,143 @@
+"""Measures writes beside `stele backup follow`, the archiver's memory, and `steled restore`."""
+
+import asyncio
+import statistics
+import subprocess
+import sys
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+from bench import bulk, limits, processes, throughput
+from bench.connection import BenchmarkError, Measurement, measure
+from bench.growth import document
+from bench.stele import LEDGER, Stele
+from stele.backup.follow import POLL_S
+
+_STELE, _STELED = (str(Path(sys.executable).with_name(each)) for each in ("stele", "steled"))
+_BASE_STORED = "stored the base"
+
+
+class Archived(Stele):
+    """A cluster with an archiver, which writes to a folder on the same disk."""
+
+    name = "with an archiver"
+    archiver: subprocess.Popen[bytes] | None = None
+
+    async def follow(self, *options: str) -> None:
+        """Start the archiver, and wait for its new base."""
+        self.stop_following()
+        log, leader = self.folder / "archiver.log", await self.leader()
+        log.unlink(missing_ok=True)
+        command = [_STELE, "backup", "follow", str(self.folder / "place"), *options]
+        self.archiver = processes.start([*command, "--endpoints", f"http://{leader.host}:{leader.port}"], log)
+        deadline_s = time.monotonic() + limits.BACKUP_TIMEOUT_S
+        while _BASE_STORED not in log.read_text():
+            if self.archiver.poll() is not None or time.monotonic() > deadline_s:
+                raise BenchmarkError(f"the archiver has stored no base; see {log}")
+            await asyncio.sleep(0.1)
+
+    def stop_following(self) -> None:
+        if self.archiver is not None:
+            processes.stop([self.archiver])
+
+    def stop(self) -> None:
+        self.stop_following()
+        super().stop()
+
+    def pids(self) -> Sequence[int]:
+        return [*super().pids(), *([self.archiver.pid] if self.archiver else [])]
+
+
+async def run(
+    folder: Path, documents: int, seconds: float, rounds: int, report: Callable[[str], None]
+) -> None:
+    """The writes go to two clusters in turns. The restore is of a third, which has only the given writes."""
+    with ExitStack() as stack:
+        # A cluster chooses its ports when it is created, so the first must run by then.
+        await _start(stack, plain := Stele(_made(folder / "plain")))
+        await _start(stack, archived := Archived(_made(folder / "archived")))
+        await archived.follow()
+        await _compare(plain, archived, documents // rounds, seconds, rounds, report)
+    with ExitStack() as stack:
+        lost = Archived(_made(folder / "lost"))
+        await _start(stack, lost)
+        await _fill(lost, documents, report)
+    await asyncio.to_thread(_restore, lost.folder, report)
+
+
+def _made(folder: Path) -> Path:
+    folder.mkdir()
+    return folder.resolve()
+
+
+async def _start(stack: ExitStack, peer: Stele) -> None:
+    stack.callback(peer.stop)
+    await peer.start()
+
+
+async def _compare(
+    plain: Stele,
+    archived: Archived,
+    documents: int,
+    seconds: float,
+    rounds: int,
+    report: Callable[[str], None],
+) -> None:
+    peers = [plain, archived]
+    report("| | a second, alone | with an archiver | ratio |\n|:--|--:|--:|--:|")
+    for connections in (1, limits.ARCHIVE_CONNECTIONS, None):
+        rates: dict[Stele, list[float]] = {each: [] for each in peers}
+        for peer in throughput.in_turns(peers, rounds):
+            await throughput.rest(peers)
+            if connections is None:
+                loaded = await peer.load(peer.loads[0], documents, seconds)
+                rates[peer].append(loaded.documents / loaded.elapsed_s)
+            else:
+                part = await throughput.measure_turn(peer, peer.puts(), connections, seconds)
+                rates[peer].append(part.answered_per_s)
+        alone, beside = (statistics.median(rates[each]) for each in peers)
+        case = "documents of a bulk load" if connections is None else f"puts, connections: {connections}"
+        report(f"| {case} | {alone:,.0f} | {beside:,.0f} | {beside / alone:.2f} |")
+
+
+async def _fill(peer: Archived, documents: int, report: Callable[[str], None]) -> None:
+    """Load documents beside the archiver, take a base, and put a tenth as many."""
+    await peer.follow()
+    path = f"{LEDGER}/bulk?table=transfers"
+    await bulk.load(peer.leader, path, streams=1, documents=documents, source=document)
+    peak_bytes = processes.memory_bytes(peer.pids()[-1])[1]
+    report(f"\nThe archiver's peak memory in a load of {documents:,} documents: {peak_bytes / 1e6:.0f} MB")
+    await throughput.rest([peer])
+    await peer.follow("--whole")
+    done, puts = Measurement(), peer.puts()
+    while len(done.latencies_s) < documents // 10:
+        done.add(
+            await measure(await peer.leader(), puts, connections=limits.ARCHIVE_CONNECTIONS, seconds=0.25)
+        )
+    await asyncio.sleep(3 * POLL_S)
+    peak_bytes = processes.memory_bytes(peer.pids()[-1])[1]
+    report(f"With a base of these, and {len(done.latencies_s):,} later puts: {peak_bytes / 1e6:.0f} MB")
+
+
+def _restore(folder: Path, report: Callable[[str], None]) -> None:
+    settings = {
+        "--cluster": "demo",
+        "--node-id": "restored",
+        "--data-dir": folder / "restored",
+        "--log-key-file": folder / "data" / "log-key.pem",
+        "--peers": "restored,zone-a,127.0.0.1:7500,http://127.0.0.1:7400",
+        "--reason": "a benchmark",
+    }
+    command = [_STELED, "restore", folder / "place", "--log-key-only", "--insecure"]
+    began_s = time.monotonic()
+    done = subprocess.run(
+        [*command, *(part for each in settings.items() for part in each)],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    if done.returncode:
+        raise BenchmarkError(f"steled restore failed: {done.stdout}{done.stderr}")
+    report(f"\nsteled restore took {time.monotonic() - began_s:.0f} s:\n{done.stdout}")
