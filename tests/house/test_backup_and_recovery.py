@@ -16,7 +16,15 @@ from tests.waiting import eventually
 def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     hosts.found()
     parts = sections("operate/backup") | sections("runbooks/recovery")
-    hosts.follow(parts["Back up"] + parts["Test a restore"] + parts["Prune"])
+    parts = {
+        name: text.replace("s3://bucket/stele", str(hosts.desk / "bucket")) for name, text in parts.items()
+    }
+    set_up, _, checks = parts["Archive every write"].partition("The unit runs")
+    hosts.follow(set_up)
+    eventually(
+        lambda: "stored the base" in hosts.run("ssh n0 'cat $HOST/stele-archive.log'"), "a base is stored"
+    )
+    hosts.follow(checks + parts["Test a restore"] + parts["Prune"] + parts["Every night"])
     if shutil.which("age"):
         encryption = sections("operate/encryption")
         hosts.follow(encryption["Make a key"] + encryption["Backups"] + encryption["Exports"])
@@ -32,7 +40,12 @@ def test_backups_and_what_they_are_for(hosts: Hosts) -> None:
     for node_id in ("n1", "n2"):
         eventually(lambda: "ended with status 70" in hosts.log(node_id), f"{node_id} stops")  # noqa: B023
     recorded = hosts.run("stele document get accounts balances ada -o json")
+    eventually(
+        lambda: hosts.run("ssh n0 'cat $HOST/stele-archive.log'").count("stored the base") == 2, "a new base"
+    )
+    hosts.run("cp accounts.policy first.policy; stele policy make accounts -o accounts.policy")
     hosts.crash("n0")
     hosts.follow(parts["Recover from the loss of all nodes"])
     assert json.loads(hosts.run("stele document get accounts balances ada -o json"))["tx"] in recorded
-    hosts.run("stele verify ada.json --key $(sed -n 's/^log //p' accounts.policy)")
+    hosts.run("stele document get accounts balances alan")
+    hosts.run("stele verify ada.json --key $(sed -n 's/^log //p' first.policy)")

@@ -72,7 +72,7 @@ async def unregister_archiver(call: Call, archiver: Archiver) -> web.Response:
 @ROUTES(
     "POST",
     "/segments",
-    "A signed segment of the log (docs/internals/archive.md).",
+    "A signed segment of the log (docs/reference/formats.md).",
     permission="copy",
     body=PositionBody,
     content=Content(_MEDIA_TYPE),

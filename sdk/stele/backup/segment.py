@@ -1,7 +1,7 @@
 """A segment of the log archive: committed Raft entries, signed with the log key.
 
 The leader signs the head, which has the hash of the body. The head is never encrypted, so that a chain can
-be checked without a secret key. docs/internals/archive.md describes the format.
+be checked without a secret key. docs/reference/formats.md describes the format.
 """
 
 from __future__ import annotations
