@@ -110,7 +110,7 @@ CATALOGUE: dict[str, Kind] = {
     "replicas-disagree": Kind(409, "Replicas give different answers to the query"),
     "archiver-refused": Kind(409, "Another destination is registered, or the registration was ended"),
     "archiver-unknown": Kind(409, "No archiver is registered with this chain"),
-    "archive-gap": Kind(409, "The log does not continue the archive"),
+    "archive-gap": Kind(409, "The log lacks the end of the archive"),
     "upgrade-incomplete": Kind(409, "Some nodes have a version that does not support the request"),
     "change-in-progress": Kind(409, "Another membership change is in progress", True),
     "gone": Kind(410, "The document was deleted; its history stays readable"),

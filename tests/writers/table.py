@@ -419,6 +419,7 @@ NOT_RUN = {
     "stele drill rewrite": "writes only in a temporary folder of its own",
     "stele drill tamper": "damages a node of a demo on purpose",
     "stele shell": "only appends to its history",
+    "stele backup follow": "is a daemon, which only adds files; tests/archive kills and overlaps it",
     "stele source compare": "needs PostgreSQL, and writes only metrics",
     "stele witness": "is a server, which locks its folder",
     "steled check-backup": "writes only a temporary folder",
@@ -429,6 +430,7 @@ NOT_RUN = {
     "steled keys rotate-replica": "changes the keys of a running node",
     "steled recover": "works on a node's store, under its lock",
     "steled repair": "works on a node's store, under its lock",
+    "steled restore": "works on a node's store, under its lock",
     "steled serve": "is the subject of the fault tests",
 }
 """Commands that write, and why they have no row."""
@@ -437,7 +439,7 @@ WRITE_NO_FILE = {
     "stele": "bulk console import query top transact usage watch whoami",
     "stele approval": "delete erase list put refuse require rules show sign unrequire withdraw",
     "stele attachment": "list uncertain",
-    "stele backup": "list verify",
+    "stele backup": "list unfollow verify",
     "stele block": "list show",
     "stele checkpoint": "show",
     "stele cluster": "add promote remove replace status transfer",

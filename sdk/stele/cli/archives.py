@@ -22,7 +22,7 @@ from stele.backup.follow import Archiver, in_background
 from stele.backup.repository import Backup, BackupArchived, BackupInvalid, Repository, RepositoryFailed
 from stele.backup.segment import Head
 from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, recipients_of
-from stele.cli.backup_places import check_successors, opened, private_files, verify_files
+from stele.cli.backup_places import check_successors, opened, private_files, remove_orphans, verify_files
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.encryption import RecipientTexts
 from stele.cli.exits import Exit, InputError, UsageError, complain
@@ -271,11 +271,7 @@ class Pruning:
         for chain_id, (first, *_) in ((each, kept) for each, kept in self.staying.items() if kept):
             old = takewhile(lambda name: name.last <= first.backup.applied_index, archive.names(chain_id))  # noqa: B023
             archive.delete(chain_id, (each for each in old if not first.needs(each)))
-        if recent := bases.remove_orphans():
-            complain(
-                f"kept {plural(recent, 'file')} of an unfinished base, which may still be running. They can "
-                "contain erased contents: prune again after a day"
-            )
+        remove_orphans(bases)
 
 
 def plan_pruning(

@@ -22,6 +22,7 @@ from stele.backup.restore import NotEmpty, NotWritten, SharedFiles
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
 from stele.client import Unavailable, VerificationFailed
+from stele.format.wording import plural
 
 
 @contextmanager
@@ -90,6 +91,15 @@ def check_successors(
         f"nothing was deleted, because the backups that would stay are damaged, up to {staying[-1].id}: run "
         f"{remake} first. stele backup verify names the files"
     )
+
+
+def remove_orphans(repository: Repository) -> None:
+    """Delete what interrupted backups have left, and warn of the files that are too recent for that."""
+    if recent := repository.remove_orphans():
+        complain(
+            f"kept {plural(recent, 'file')} of an unfinished backup, which may still be running. They can "
+            "contain erased contents: prune again after a day"
+        )
 
 
 def verify_files(repository: Repository, backups: list[Backup]) -> tuple[set[str], set[str]]:

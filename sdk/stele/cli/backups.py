@@ -35,7 +35,14 @@ from stele.cli.archives import (
     verify_archive,
 )
 from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, recipients_of
-from stele.cli.backup_places import bytes_of, check_successors, opened, private_files, verify_files
+from stele.cli.backup_places import (
+    bytes_of,
+    check_successors,
+    opened,
+    private_files,
+    remove_orphans,
+    verify_files,
+)
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
 from stele.cli.encryption import IdentityFiles, RecipientTexts
 from stele.cli.erasure_lists import advise_repeating
@@ -433,11 +440,7 @@ def _prune(
         record_divergence(repository, histories, lineages)
         ids = {each.id for history in histories for each in history}
         repository.remove([each for each in origins[origin] if each.id not in ids])
-    if recent := repository.remove_orphans():
-        complain(
-            f"kept {plural(recent, 'file')} of an unfinished backup, which may still be running. They "
-            "can contain erased contents: prune again after a day"
-        )
+    remove_orphans(repository)
     left = repository.outlines()
     _point_out_histories(repository, left, repository.lineages)
     _point_out_plain(place, [bool(each.recipients) for each in left])
