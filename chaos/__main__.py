@@ -15,7 +15,7 @@ from typing import Annotated, Literal
 import msgspec
 from cyclopts import App, Parameter, validators
 
-from chaos import limits, region, report
+from chaos import archiver, limits, region, report
 from chaos.calls import seeds as call_seeds
 from chaos.folder import read_settings
 from chaos.lab import image, namespaces
@@ -122,7 +122,7 @@ def run_lab(
     documents: fill the ledger with this many documents before the faults begin; not with region-lost
     scenario: a TOML file, or the name of one in chaos/schedules, with the faults, their times and all sizes;
         or region-lost, which continues from a standby
-    trial: run only this trial beside the clients, such as files; may be repeated
+    trial: run only this trial beside the clients, such as files or archive; may be repeated
     network: namespaces, proxies where those are not allowed, or auto: whichever works
     disks: images, which lose unsynced data in a power cut and need root and namespaces; folders; or auto
     zone_latency_ms: latency from one zone to another, one way
@@ -131,14 +131,14 @@ def run_lab(
     out: a new folder for the results; by default under var/chaos
     """
     known = {each.__module__.rpartition(".")[2]: each for each in TRIALS}
-    if not known.keys() >= set(trial):
-        print(f"--trial must be one of {', '.join(known)}", file=sys.stderr)
+    if not {archiver.NAME, *known} >= set(trial):
+        print(f"--trial must be one of {', '.join([archiver.NAME, *known])}", file=sys.stderr)
         return 2
     if (commit is not None or documents) and scenario == REGION_LOST:
         option = "--documents" if documents else "--commit"
         print(f"{option} cannot be combined with the scenario {REGION_LOST}", file=sys.stderr)
         return 2
-    trials = tuple(each for name, each in known.items() if name in trial) or TRIALS
+    trials = tuple(each for name, each in known.items() if name in trial or not trial)
     try:
         schedule = None if scenario is None or scenario == REGION_LOST else find(scenario)
     except ScheduleInvalid as error:
@@ -157,6 +157,7 @@ def run_lab(
         zone_latency_s=zone_latency_ms / 1_000,
         operations_max=operations,
         trials=trials,
+        archives=archiver.NAME in trial or not trial,
         documents=documents,
     )
     if scenario == REGION_LOST:

@@ -82,6 +82,9 @@ CHECKPOINTS_HELD_MAX = 500_000
 TRIAL_JUDGED_WITHIN_S = 300.0
 """A trial that is not judged by then is reported as such."""
 
+ARCHIVER_RESTART_S = 0.5
+"""The pause before an archiver that has exited starts again, and between two looks at its archive."""
+
 QUIET_TIMEOUT_S = 100.0
 """How long idle nodes may take to finish pending work. It exceeds their KEEPALIVE_TIMEOUT_S."""
 

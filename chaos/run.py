@@ -16,7 +16,7 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from chaos import filling, folder, limits, quiet, report
+from chaos import archiver, filling, folder, limits, quiet, report
 from chaos.availability import long_pauses, longest_by_fault, recovery_by_fault
 from chaos.checkers import leaks, times
 from chaos.checkers.anomaly import Anomaly, not_judged, verdict
@@ -111,6 +111,8 @@ class Plan:
     environment: Mapping[str, str] = field(default_factory=dict)
     """Further environment variables of every node; tests use them to plant bugs."""
     trials: tuple[type[Trial], ...] = TRIALS
+    archives: bool = False
+    """Whether an archiver runs, provided that the nodes' builds have that feature."""
     documents: int = 0
     """The ledger gets this many documents before the load and the faults begin."""
 
@@ -180,6 +182,7 @@ async def run(plan: Plan, progress: Callable[[str], None]) -> Run:
         collected = await lab.collect()
         await lab.check_rest()
         await lab.judge_trials()
+        await lab.complete_archive()
     except (TimeoutError, aiohttp.ClientError) as error:
         if not result.ended_ns:
             raise  # There is nothing to check yet.
@@ -187,6 +190,7 @@ async def run(plan: Plan, progress: Callable[[str], None]) -> Run:
     finally:
         await lab.stop()
     _judge(result, collected, progress)
+    await lab.judge_archive()
     folder.write_verdict(plan.folder, result.verdict)
     report.write(plan.folder)
     return result
@@ -278,6 +282,7 @@ class Laboratory:
         self._rng = random.Random(plan.seed)
         self._mix: Mix | None = None
         self._trials: list[Trial] = []
+        self._archiver: archiver.Archiver | None = None
         zones = zones_of(plan.nodes, plan.zones)
         self._cluster = Cluster(
             plan.folder / "cluster",
@@ -309,6 +314,10 @@ class Laboratory:
         if self._plan.documents:
             await filling.fill(self._cluster.endpoints, self._plan.documents, self._progress)
             await self._cluster.until_whole()
+        other = self._plan.upgrade_to
+        if self._plan.archives and archiver.is_in(packages) and (other is None or archiver.is_in([other])):
+            place = self._plan.folder / archiver.NAME
+            self._archiver = archiver.Archiver(self._cluster, place, builds.python_path(packages))
 
     async def _create(self, session: aiohttp.ClientSession, path: str) -> None:
         async with asyncio.timeout(limits.READY_TIMEOUT_S):
@@ -473,6 +482,21 @@ class Laboratory:
                 self._found(anomaly)
             self.result.judged[trial.name] = trial.judged
 
+    async def complete_archive(self) -> None:
+        if self._archiver is not None:
+            await self._beside("the archiver", self._archiver.catch_up())
+
+    async def judge_archive(self) -> None:
+        """Restores the archive. Call it after the checks of the disks, because it opens a node's store."""
+        if self._archiver is not None and self._archiver.has_caught_up:
+            self._progress("restoring the archive")
+            try:
+                found = await self._archiver.judge(self.result.faults)
+            except Exception as error:
+                found = [not_judged("the archive", error)]
+            self.result.anomalies += found
+            self.result.judged["restored blocks"] = self._archiver.judged
+
     async def check_rest(self) -> None:
         """Compares what idle nodes hold with what they held before the load."""
         before = self.result.held_before
@@ -485,4 +509,6 @@ class Laboratory:
     async def stop(self) -> None:
         self._history_file.close()
         self._faults_file.close()
+        if self._archiver is not None:
+            await self._archiver.stop()
         await self._cluster.stop()

@@ -68,8 +68,8 @@ class Cluster:
         self._images = images
         self.zones = dict(zones)
         folder.mkdir(parents=True, exist_ok=True)
-        self._log_key = folder / "log-key.pem"
-        create_log_key(self._log_key)
+        self.log_key = folder / "log-key.pem"
+        create_log_key(self.log_key)
         self.certificates = folder / "certificates"
         certificates.create(self.certificates, CLUSTER, list(zones), _CERTIFICATE_DAYS)
         self.nodes = {
@@ -130,7 +130,7 @@ class Cluster:
             "cluster": CLUSTER,
             "zone": zone,
             "data_dir": str(self._place(node_id, zone).data),
-            "log_key_file": str(self._log_key),
+            "log_key_file": str(self.log_key),
             "http_host": address,
             "http_port": limits.HTTP_PORT,
             "raft_host": address,

@@ -42,6 +42,8 @@ _EXPIRY_MODULE = "node.upkeep.retention_expiry"
 _EXPIRY_INTERVAL_S = 0.1
 """Setting the wall clock does not shorten the pause between two searches for expired contents."""
 _STEPS_MODULE = "node.upkeep.clock_steps"
+_ARCHIVER_POLL_S = 0.1
+"""Each erasure waits for the archiver."""
 
 _forks = multiprocessing.get_context("forkserver")
 _forks.set_forkserver_preload([__name__, "node.app", "node.cli.serve_command"])
@@ -137,8 +139,16 @@ class Node:
 
         wait_until(is_ready, "the node is ready")
 
+    def follow(self, *arguments: object) -> None:
+        """Starts `stele backup follow`."""
+        command = [*map(str, ("backup", "follow", *arguments, *self._options))]
+        process = _forks.Process(target=_follow, args=(self.folder, command))
+        process.start()
+        self._running.callback(process.join)
+        self._running.callback(process.kill)
+
     def kill(self) -> None:
-        """Closes the node's clients, and kills it."""
+        """Closes the node's clients, and kills the node and its archiver."""
         self._running.close()
 
     def close(self) -> None:
@@ -177,12 +187,23 @@ def _reserved_port() -> socket.socket:
     return reserved
 
 
-def _serve(folder: Path, prepare: Callable[[Path], None] | None) -> None:
-    with (folder / "log").open("ab") as log:
+def _begin_process(log_file: Path) -> None:
+    with log_file.open("ab") as log:
         os.dup2(log.fileno(), 1)
         os.dup2(log.fileno(), 2)
     gc.freeze()  # A collection would copy all inherited pages.
     threading.Thread(target=_end_with_parent, daemon=True).start()
+
+
+def _follow(folder: Path, command: list[str]) -> None:
+    _begin_process(folder / "archiver.log")
+    os.environ["STELE_STATE_DIR"] = str(folder / "archiver-state")
+    vars(import_module("stele.backup.follow"))["POLL_S"] = _ARCHIVER_POLL_S
+    command_line.run(command)
+
+
+def _serve(folder: Path, prepare: Callable[[Path], None] | None) -> None:
+    _begin_process(folder / "log")
     # Each node starts a query worker, which would otherwise compile its modules again.
     if os.environ.pop("PYTHONDONTWRITEBYTECODE", None):
         os.environ["PYTHONPYCACHEPREFIX"] = str(Path.cwd() / "bytecode")

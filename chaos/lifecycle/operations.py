@@ -8,7 +8,7 @@ from functools import partial
 from importlib.util import find_spec
 
 from chaos.checkers.traces import search_bytes
-from chaos.lifecycle import checks, expiry, steps
+from chaos.lifecycle import archiving, checks, expiry, steps
 from chaos.lifecycle.nodes import stele
 from chaos.lifecycle.world import LEDGER, Backup, Consumer, Copy, Impossible, Proof, World
 from stele.client import TrustPolicy
@@ -63,9 +63,12 @@ def restore(world: World) -> None:
     world.say("restore the latest backup")
     copy = Copy(world.new_node(backup.cluster, backup.log_key), backup.past)
     copy.policies += backup.policies
-    identity = ["--identity", world.age_key.file] if world.age_key else []
-    stele("backup", "restore", backup.folder, copy.node.data, *identity)
-    copy.node.steled("recover", "--reason", "a test")
+    if archiving.HAS_ARCHIVE and world.outcome.seed % 2:
+        archiving.restore_checked(world, copy, backup.folder)
+    else:
+        identity = ["--identity", world.age_key.file] if world.age_key else []
+        stele("backup", "restore", backup.folder, copy.node.data, *identity)
+        copy.node.steled("recover", "--reason", "a test")
     copy.node.start()
     copy.connect()
     _replace_live(world, copy)

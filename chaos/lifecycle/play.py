@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from chaos.lab.clock import Clock
-from chaos.lifecycle import checks, expiry, numbering
+from chaos.lifecycle import archiving, checks, expiry, numbering
 from chaos.lifecycle.alterations import ALTERATIONS, refer
 from chaos.lifecycle.operations import CHORES, OPERATIONS
 from chaos.lifecycle.outcome import Outcome
@@ -41,10 +41,12 @@ def _play(world: World) -> None:
         expiry.set_expiry(world)
     numbering.insert(world)
     world.live.remember()
-    for _ in range(ROUNDS):
+    for number in range(ROUNDS):
+        if is_archived := archiving.is_archived(world.outcome.seed, number):
+            archiving.follow(world)
         for _ in range(STEPS_PER_ROUND):
             _take_one(world, ROUND_STEPS)
-        _take_one(world, OPERATIONS)
+        _take_one(world, {archiving.restore_archive: 1} if is_archived else OPERATIONS)
         world.say("check")
         checks.run(world, world.live, checks.CHECKS)
         numbering.insert(world)

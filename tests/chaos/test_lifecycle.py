@@ -3,6 +3,7 @@
 import pytest
 
 from chaos.lifecycle import seeds
+from chaos.lifecycle.archiving import restore_archive
 from chaos.lifecycle.operations import OPERATIONS
 from chaos.lifecycle.play import ROUND_STEPS
 from tests.required import lacking
@@ -23,7 +24,8 @@ def test_the_features_hold_together():
     for each in outcomes:
         assert not each.violations, "\n".join([f"seed {each.seed}", *each.lines])
     taken = {name for each in outcomes for name in each.steps}
-    assert taken >= {each.__name__ for each in (*ROUND_STEPS, *OPERATIONS)}, "choose other seeds"
+    wanted = *ROUND_STEPS, *OPERATIONS, restore_archive
+    assert taken >= {each.__name__ for each in wanted}, "choose other seeds"
 
 
 @pytest.mark.timeout(300)

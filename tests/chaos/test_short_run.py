@@ -10,7 +10,7 @@ from chaos.schedule import find
 from chaos.trials.files import Files
 from chaos.trials.keeping import Keeping
 
-TRIALS = ("balances", "consumers", "files", "imports", "keeping", "moves")
+TRIALS = ("archive", "balances", "consumers", "files", "imports", "keeping", "moves")
 """None of them judges how fast a node responds."""
 
 
@@ -26,6 +26,7 @@ def test_documents_files_and_contexts_survive_faults(tmp_path):
     assert verdict["faults"].keys() == {each.kind for each in find("short").faults}
     assert verdict["judged"][Files.name] > 0
     assert verdict["judged"][Keeping.name] > 0
+    assert verdict["judged"]["restored blocks"] > 0
 
 
 @pytest.mark.extended
