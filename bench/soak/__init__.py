@@ -5,13 +5,15 @@ The soak fills three nodes of the previous release with a million documents. For
 final verification add up to an hour.
 
 In the first quarter, the cluster is upgraded, returned to the previous release with `steled downgrade`, and
-upgraded again. After that, one node is never restarted. The schedule in steps.py also has backups, erasures,
-expiry, a replaced member, a handover and killed leaders. A run continues after a failed step. It exits with 1
-unless all of these conditions hold:
+upgraded again. After that, an archiver runs, and one node is never restarted. The schedule in steps.py also
+has backups, erasures, expiry, a replaced member, a handover and killed leaders. In the end, all nodes and the
+archiver are killed under load, and a new node is restored from the archive. A run continues after a failed
+step. It exits with 1 unless all of these conditions hold:
 
 - Every step, put and verified read succeeded. No node ended by itself, or failed to stop cleanly.
 - The journal has each acknowledged write once, and agrees with the checkpoints that were saved after each
   step. It lacks the erased and expired contents.
+- The restore lacks at most the last five seconds of acknowledged writes, and has each earlier write once.
 - No more than five seconds passed without an acknowledged write.
 - `fsck` finds no damage, and memory and threads stay within the bounds of the chaos tests.
 

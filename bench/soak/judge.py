@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import pairwise, zip_longest
 
+import msgspec
+
 from bench import limits
 from bench.documents import key
 from bench.maintenance.cluster import loaded_document
@@ -11,6 +13,8 @@ from chaos.checkers import leaks, ledger
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Journal, Revision
 from chaos.history import Operation
+
+LACKING_S_MAX = 5.0
 
 
 def gaps_s(history: Sequence[Operation], record: Record) -> Iterator[tuple[float, float]]:
@@ -35,6 +39,25 @@ def check_service(history: Sequence[Operation], record: Record) -> Iterator[Anom
 def check_writes(history: Sequence[Operation], revisions: Iterable[Revision]) -> list[Anomaly]:
     """Finds lost, repeated and reordered puts."""
     return ledger.check(history, Journal(revisions))
+
+
+def check_restore(
+    history: Sequence[Operation], revisions: Iterable[Revision], record: Record
+) -> Iterator[Anomaly]:
+    """The restored ledger may lack only its last blocks. Sets `record.lacking_s`."""
+    restored = list(revisions)
+    last_seq = max((each.seq for each in restored), default=0)
+    puts, lacking_s = [], 0.0
+    for put in history:
+        if is_lacking := put.seq is not None and put.seq > last_seq:
+            lacking_s = max(lacking_s, (record.lost_s or record.elapsed_s) - record.at_s(put.completed_ns))
+        puts.append(msgspec.structs.replace(put, outcome="unknown", seq=None) if is_lacking else put)
+    record.lacking_s = lacking_s
+    if lacking_s > LACKING_S_MAX:
+        yield Anomaly("a restore lacks only the last seconds", f"it lacks {lacking_s:.1f} s of writes")
+    yield from (
+        Anomaly(f"in the restore, {each.promise}", each.what) for each in check_writes(puts, restored)
+    )
 
 
 def check_filled(revisions: Iterable[Revision], documents: int, erased_keys: set[str]) -> list[Anomaly]:

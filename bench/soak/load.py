@@ -21,6 +21,8 @@ from chaos.filling import document
 from chaos.history import HistoryFile, Operation, Write
 from stele.client import Client, SteleError, TrustPolicy
 
+INTERRUPTED = "the put was open when all nodes were lost"
+
 
 @asynccontextmanager
 async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
@@ -45,6 +47,9 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             written = await writer.ledger(LEDGER).put(WRITTEN, key, data)
         except (SteleError, OSError) as error:
             history.add(ended(completed_ns=monotonic_ns(), outcome="unknown", error=repr(error)))
+        except asyncio.CancelledError:
+            history.add(ended(completed_ns=monotonic_ns(), outcome="unknown", error=INTERRUPTED))
+            raise
         else:
             history.add(ended(completed_ns=monotonic_ns(), outcome="ok", seq=written.seq))
             acknowledged.append(number)
@@ -75,13 +80,16 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             asyncio.TaskGroup() as tasks,
         ):
             record.began_ns = monotonic_ns()
-            for work in (write_steadily(put, soak.plan.rate_per_s, stopped, Writes()), read(), sample()):
-                tasks.create_task(work)
+            works = write_steadily(put, soak.plan.rate_per_s, stopped, Writes()), read(), sample()
+            begun = [*map(tasks.create_task, works)]
             try:
                 yield
             finally:
                 record.elapsed_s = record.now_s()
                 stopped.set()
+                if record.lost_s is not None:  # No node will respond.
+                    for each in begun:
+                        each.cancel()
 
 
 def _sample(node: Node, record: Record) -> None:

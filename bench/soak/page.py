@@ -35,6 +35,12 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
         f"and a client verified {record.verified_reads:,} reads under a trust policy.",
         f"The longest pause of writes was {max(length_s for _, length_s in gaps):.1f} seconds,",
         f"and the slowest put took {slowest_s:.1f} seconds.",
+        "In the end, all nodes and the archiver were killed under load."
+        if record.lost_s is not None
+        else "The run ended before the planned loss of all nodes.",
+        f"The restore from the archive lacked {record.lacking_s:.1f} seconds of acknowledged writes."
+        if record.lacking_s is not None
+        else "The archive was not restored.",
         "Nodes and clients shared one machine, without TLS or access control.\n",
         *(f"- {each}" for each in notes),
         f'- Command: `make soak SOAK="{options} --previous {plan.previous}"`',

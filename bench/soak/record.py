@@ -50,6 +50,10 @@ class Record:
     began_ns: int = field(default_factory=monotonic_ns)
     elapsed_s: float = 0.0
     verified_reads: int = 0
+    lost_s: float | None = None
+    """When all nodes and the archiver were killed."""
+    lacking_s: float | None = None
+    """The time from the first acknowledged write that the restore lacks until `lost_s`."""
     erased_keys: set[str] = field(default_factory=set)
     events: list[Event] = field(default_factory=list)
     usage: list[Usage] = field(default_factory=list)

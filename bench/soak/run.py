@@ -6,6 +6,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 from bench import limits
@@ -15,13 +16,13 @@ from bench.maintenance.cluster import FILLED, LEDGER, LOADED, WRITTEN, fill, ope
 from bench.report import machine
 from bench.soak import judge, load, page
 from bench.soak.record import Event, Plan, Record
-from bench.soak.steps import SCHEDULE, Soak
+from bench.soak.steps import SCHEDULE, Soak, lose_all, restore
 from chaos.checkers import replicas
 from chaos.checkers.anomaly import Anomaly, verdict
 from chaos.history import read_history
 from chaos.lab import builds
 
-_HISTORY, _EXPORT = "history.jsonl", "journal.ndjson"
+_HISTORY, _EXPORT, _RESTORED = "history.jsonl", "journal.ndjson", "restored.ndjson"
 
 
 async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
@@ -46,8 +47,16 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
             await soak.stele("policy", "make", LEDGER, "-o", soak.policy)
             async with load.running(soak, folder / _HISTORY):
                 await _play(soak, report)
+                lose_all(soak)
+            report("all nodes are lost; restoring the archive")
+            with record.attempt("the restore"):
+                await restore(soak, folder / _RESTORED)
+            # The old stores must still have every acknowledged write, including those that the restore lacks.
+            await cluster.start(*cluster.nodes)
             await _audit(soak, folder / _EXPORT, report)
     history, export = list(read_history(folder / _HISTORY)), folder / _EXPORT
+    ended = [each for each in history if each.error != load.INTERRUPTED]
+    restored = partial(replicas.revisions_of, folder / _RESTORED)
     record.failures += [
         *verdict("the puts", lambda: judge.check_writes(history, replicas.revisions_of(export, WRITTEN))),
         *verdict(
@@ -57,10 +66,16 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
             ),
         ),
         *verdict("the expiry", lambda: judge.check_expired(replicas.revisions_of(export, LOADED), expiring)),
-        *judge.check_service(history, record),
+        *verdict("the restored puts", lambda: judge.check_restore(history, restored(WRITTEN), record)),
+        *verdict(
+            "the restored fill",
+            lambda: judge.check_filled(restored(FILLED), plan.documents, record.erased_keys),
+        ),
+        *verdict("the restored expiry", lambda: judge.check_expired(restored(LOADED), expiring)),
+        *judge.check_service(ended, record),
         *judge.check_resources(record),
     ]
-    page.write(plan, notes, record, history)
+    page.write(plan, notes, record, ended)
     if record.failures:
         raise BenchmarkError(f"the soak has failed: see {plan.output}, and the logs in {stores}")
     shutil.rmtree(folder)

@@ -1,27 +1,32 @@
 """What happens to the cluster during a soak. Each step returns its result in words, or raises."""
 
 import asyncio
+import os
 import random
 import signal
+import sys
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
+from subprocess import Popen
 
-from bench import limits
+from bench import limits, processes
+from bench.connection import BenchmarkError
 from bench.documents import key
 from bench.large_ledger.nodes import Code, Node
-from bench.maintenance.cluster import FILLED, LOADED, Cluster, until
+from bench.maintenance.cluster import FILLED, LEDGER, LOADED, Cluster, until
 from bench.maintenance.members import join
 from bench.maintenance.upkeep import until_complete
 from bench.soak.record import Plan, Record
 from bench.stele import NODES
 from chaos.checkers.anomaly import Anomaly
+from chaos.lab.archive import restorable_index
 
 
 @dataclass
 class Soak:
-    """A running soak. `added` ends the nodes that steps have started."""
+    """A running soak. `added` ends the processes that steps have started."""
 
     plan: Plan
     record: Record
@@ -29,6 +34,7 @@ class Soak:
     previous: Code
     current: Code
     added: ExitStack
+    archiver: Popen[bytes] | None = None
 
     @property
     def spared(self) -> Node:
@@ -42,6 +48,10 @@ class Soak:
     @property
     def checkpoints(self) -> Path:
         return self.cluster.folder / "checkpoints"
+
+    @property
+    def archive(self) -> Path:
+        return self.cluster.folder / "archive"
 
     async def stop(self, *nodes: Node) -> None:
         """Stop nodes, and record a failure for each node that crashed or had to be killed."""
@@ -92,6 +102,57 @@ async def backup(soak: Soak) -> str:
     await soak.spared.stele("backup", "create", place)
     await soak.spared.command("stele.cli", "backup", "verify", place)
     return "verified"
+
+
+async def start_of_archiver(soak: Soak) -> str:
+    folder, endpoints = soak.cluster.folder, ",".join(each.http.url for each in soak.cluster.nodes)
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("STELE")}
+    environment |= {"STELE_ENDPOINTS": endpoints, "STELE_STATE_DIR": str(folder / "archiver-state")}
+    command = [sys.executable, "-P", "-m", "stele.cli", "backup", "follow", str(soak.archive)]
+    log = folder / "archiver.log"
+    soak.archiver = process = processes.start(command, log, soak.current.python_path, environment=environment)
+    soak.added.callback(processes.stop, [process])
+
+    async def has_base() -> bool:
+        if process.poll() is not None:
+            raise BenchmarkError(f"the archiver has ended: see {log}")
+        return await asyncio.to_thread(restorable_index, soak.archive) > 0
+
+    await until(has_base, "the first base backup", soak.cluster.wait_s)
+    return "the first base is stored"
+
+
+def lose_all(soak: Soak) -> None:
+    """Kill the archiver and the nodes. It does not yield, so the load sees no response in between."""
+    soak.record.lost_s = soak.record.now_s()
+    if soak.archiver is not None:
+        if (status := soak.archiver.poll()) is not None:
+            soak.record.failures.append(Anomaly("the archiver keeps running", f"it ended with {status}"))
+        soak.archiver.kill()
+    for node in soak.cluster.nodes:
+        node.stop(signal.SIGKILL)
+
+
+async def restore(soak: Soak, export: Path) -> None:
+    """Make a new cluster from the archive, the policy and the log key, and export its ledger."""
+    timeout_s = limits.SOAK_COMMAND_TIMEOUT_S
+    with Node(soak.current, soak.cluster.folder / "restored", soak.spared.log_key_file, "restored") as node:
+        await node.command(
+            *("node.cli.main", "restore", soak.archive, "--policy", soak.policy, "--reason", "soak"),
+            *("--node-id", node.id, "--data-dir", node.data, "--log-key-file", node.log_key_file),
+            *(
+                "--peers",
+                node.peer,
+                "--http-port",
+                node.http.port,
+                "--raft-port",
+                node.raft.port,
+                "--insecure",
+            ),
+            timeout_s=timeout_s,
+        )
+        await node.start()
+        await node.stele("export", LEDGER, "-o", export, timeout_s=timeout_s)
 
 
 async def erasure(soak: Soak) -> str:
@@ -154,6 +215,7 @@ SCHEDULE: tuple[tuple[float, Callable[[Soak], Awaitable[str]]], ...] = (
     (0.13, rollback),
     (0.17, erasure),
     (0.21, upgrade),
+    (0.23, start_of_archiver),
     (0.26, replacement),
     (0.36, killed_leader),
     (0.42, expiry),

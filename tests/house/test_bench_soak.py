@@ -58,6 +58,21 @@ def test_each_put_must_be_in_the_journal_once(journal, broken):
     assert promises(judge.check_writes([put(1), put(2)], journal)) == broken
 
 
+@pytest.mark.parametrize(
+    ("seconds", "lacking_s", "broken"),
+    [
+        ([1, 4, 8], 0, []),
+        ([1, 4], 2, []),
+        ([1], 6, ["a restore lacks only the last seconds"]),
+        ([1, 8], 0, ["in the restore, an acknowledged write is never lost"]),
+    ],
+)
+def test_a_restore_may_lack_only_the_last_seconds(seconds, lacking_s, broken):
+    record = Record(began_ns=0, lost_s=10)
+    assert promises(judge.check_restore([put(1), put(4), put(8)], map(stored, seconds), record)) == broken
+    assert record.lacking_s == lacking_s
+
+
 @pytest.mark.parametrize(("numbers", "failures"), [([0, 2], 0), ([0], 1), ([0, 2, 2], 1), ([0, 1, 2], 1)])
 def test_filled_documents_stay_unless_they_are_erased(numbers, failures):
     revisions = [stored(each)._replace(data=loaded_document(key(each))) for each in numbers]
