@@ -231,6 +231,7 @@ def test_a_leader_that_is_cut_off_does_not_vouch_for_the_present(members):
     assert members.ask(leader, "POST", "/v1/backup/segments", asked)[0] == 503
 
 
+@pytest.mark.extended
 def test_an_upgrade_a_new_member_and_its_snapshot_lie_between_base_and_end(tmp_path):
     members, place = Members(tmp_path, log_retained_mib=1), tmp_path / "place"
     members.trees = dict.fromkeys(("n1", "n2"), tree_of(V0_6))
