@@ -130,10 +130,10 @@ def _restore(folder: Path, report: Callable[[str], None]) -> None:
         "--peers": "restored,zone-a,127.0.0.1:7500,http://127.0.0.1:7400",
         "--reason": "a benchmark",
     }
-    command = [_STELED, "restore", folder / "place", "--log-key-only", "--insecure"]
+    command = [_STELED, "restore", str(folder / "place"), "--log-key-only", "--insecure"]
     began_s = time.monotonic()
     done = subprocess.run(
-        [*command, *(part for each in settings.items() for part in each)],
+        [*command, *(str(part) for each in settings.items() for part in each)],
         capture_output=True,
         text=True,
         check=False,

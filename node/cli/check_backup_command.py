@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import sys
+from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -15,7 +17,7 @@ from node.cli.checked_restore import CannotCheck, CheckedRestore, Report, read_p
 from node.cli.checking import report_document, show_progress
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.private_folder import Interrupted, private_folder
-from stele.backup.chains import choose
+from stele.backup.chains import Source, choose, newest_of
 from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten
 from stele.cli.archives import archive_in
@@ -26,6 +28,7 @@ from stele.format.times import format_time
 from stele.format.visible import make_visible
 from stele.format.wording import plural
 from stele.verify.errors import NewerFormat
+from storage.database import directory
 from storage.errors import DiskSpaceShort, FormatUnknown, StorageFailed
 
 
@@ -41,10 +44,10 @@ def check_backup(
 ) -> int:
     """Restore a backup into a temporary folder, and verify its data and signatures.
 
-    Replays the archive, if there is one. Runs fsck, which includes the roots of provable indexes, and
-    verifies each journal against the policy. It needs no cluster, settings or log key, and deletes the folder
-    at the end. Exits with 0 if the backup passes, 1 if it is damaged or not signed as the policy requires, 2
-    if it cannot be checked, 74 if the temporary disk is full or fails.
+    If there is an archive, it is replayed and checked too. Runs fsck, which includes the roots of provable
+    indexes, and verifies each journal against the policy. It needs no cluster, settings or log key, and
+    deletes the folder at the end. Exits with 0 if the backup passes, 1 if it is damaged or not signed as the
+    policy requires, 2 if it cannot be checked, 74 if the temporary disk is full or fails.
 
     Parameters
     ----------
@@ -54,14 +57,14 @@ def check_backup(
         The cluster's trust policy, from stele policy make; required. A policy covers all ledgers of its
         cluster. May be repeated, as for the policies from before and after a recovery.
     backup
-        The id of a backup or base, from stele backup list; by default the one that steled restore takes.
+        The id of a backup or base, from stele backup list; by default the most complete of each.
     temp_dir
         Where to create the temporary folder, which gets the whole database in plaintext. By default TMPDIR
         or /tmp.
     json_output
         Print the report as one line of JSON.
     """
-    report = Report()
+    reports: list[Report] = []
     try:
         if not policy:
             raise CannotCheck(
@@ -72,13 +75,15 @@ def check_backup(
         if temp_dir is not None and not temp_dir.is_dir():
             raise CannotCheck(f"--temp-dir: there is no directory {temp_dir}")
         with private_folder(temp_dir, "stele-check-backup-") as folder, show_progress() as show:
-            try:
-                repository = Repository(place)
-                source = choose(repository, archive_in(repository), backup, None, report.warnings.append)
-                report.backup = source.backup
-                CheckedRestore(source, identities, policies, folder, report, show).run()
-            except BackupInvalid as error:
-                report.data.add("backup", str(error))
+            for find in _sources(Repository(place), backup):
+                reports.append(report := Report())
+                try:
+                    source = find(report.warnings.append)
+                    report.backup = source.backup
+                    CheckedRestore(source, identities, policies, folder, report, show).run()
+                except BackupInvalid as error:
+                    report.data.add("backup", str(error))
+                directory.remove(folder / directory.STORE)
     except Interrupted as interrupt:
         return fail("interrupted; the temporary folder was deleted", EXIT_BY_SIGNAL + interrupt.number)
     except (
@@ -95,12 +100,32 @@ def check_backup(
             f"cannot use the temporary folder: {error}. Choose another disk with --temp-dir",
             limits.DISK_EXIT_CODE,
         )
-    sys.stdout.write(_as_json(report) if json_output else make_visible(_as_text(report)))
-    return EXIT_OK if report.passed else EXIT_FAILED
+    sys.stdout.write(_as_json(reports) if json_output else make_visible("".join(map(_as_text, reports))))
+    return EXIT_OK if all(each.passed for each in reports) else EXIT_FAILED
 
 
-def _as_json(report: Report) -> str:
-    document = {
+def _sources(repository: Repository, backup: str | None) -> list[Callable[[Callable[[str], None]], Source]]:
+    """What to check: the named backup or base, or else the newest backup and the archive."""
+    archive = archive_in(repository)
+    if backup is not None or archive is None:
+        return [partial(choose, repository, archive, backup, None)]
+    beside = [partial(choose, repository, None, None, None)] if repository.manifests() else []
+    return [*beside, partial(newest_of, archive)]
+
+
+def _as_json(reports: list[Report]) -> str:
+    """The first report. The member `archive` has the archive's, even if that is the first."""
+    document = _document(reports[0]) | {"passed": all(each.passed for each in reports)}
+    last = reports[-1]
+    if len(reports) > 1 or last.replayed_entries is not None:
+        complete = format_time(last.complete_us) if last.complete_us and last.passed else None
+        replay = {"replayed_entries": last.replayed_entries, "complete_until": complete}
+        document["archive"] = _document(last) | replay
+    return json.dumps(document) + "\n"
+
+
+def _document(report: Report) -> dict[str, object]:
+    return {
         "passed": report.passed,
         "backup": report.backup and report.backup.id,
         "fsck": report_document(report.data),
@@ -108,10 +133,6 @@ def _as_json(report: Report) -> str:
         "unapplied_entries": report.unapplied_entries,
         "warnings": report.warnings,
     }
-    if report.replayed_entries is not None and report.complete_us is not None:
-        complete = format_time(report.complete_us)
-        document["archive"] = {"replayed_entries": report.replayed_entries, "complete_until": complete}
-    return json.dumps(document) + "\n"
 
 
 def _as_text(report: Report) -> str:

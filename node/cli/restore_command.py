@@ -179,7 +179,13 @@ def _log_key_policies(settings: Config) -> list[TrustPolicy]:
 
 def _chosen(settings: Config, place: str, backup: str | None, until_us: int | None) -> Source:
     repository = Repository(place)
-    source = choose(repository, Archive.find(repository), backup, until_us, _warn)
+    try:
+        archive = None if backup in repository.manifests() else Archive.find(repository)
+    except RepositoryFailed as error:
+        raise RepositoryFailed(
+            f"{error}. A backup that --backup names needs no access to archive/"
+        ) from error
+    source = choose(repository, archive, backup, until_us, _warn)
     if source.archive is None and backup is None:
         _check_one_history(repository, source.backup)
     if source.backup.cluster != settings.cluster:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections.abc import Iterable
 from functools import partial
 from itertools import islice
@@ -80,6 +81,10 @@ class Segments:
         has_all = is_current and changed is None
         states = self._store.machine.ledgers.values()
         journals = journal_ends(states) if has_all else self._grown_last()
+        at_us = asked_us
+        if records:  # A write that was acknowledged before an entry was proposed precedes that entry.
+            last_us = min(decode_group(record.payload_of(records[-1])).at, time.time_ns() // 1000)
+            at_us = max(asked_us, last_us) if is_current else last_us
         # Nothing was awaited so far, so the records and the journals are of one moment.
         body = Body(records, await self._checkpoints(changed) if is_current else []).encoded()
         is_small = len(body) <= _HASHED_AT_ONCE_SIZE_BYTES_MAX
@@ -89,7 +94,7 @@ class Segments:
             previous=previous,
             last=after + len(records),
             end=digest(records[-1]) if records else previous,
-            at_us=asked_us if is_current else min(asked_us, decode_group(record.payload_of(records[-1])).at),
+            at_us=at_us,
             is_current=is_current,
             journals=journals,
             has_all_journals=has_all,

@@ -79,7 +79,7 @@ class Archiver:
 
     def _forget_progress(self) -> None:
         self._stored_index: int | None = None
-        self._has_base = False
+        self._has_base: bool | None = None
         self._whole_s = self._monotonic_s()
         """When the archive last had every write. Before the first report, the start of the wait for it."""
         self._replica.archived(0 if self._registered else None)
@@ -151,7 +151,8 @@ class Archiver:
         whole_s = self._monotonic_s() - max(0, self._stamps.now_us() - position.at_us) / 1_000_000
         # Of two archivers, the one that is ahead counts.
         self._whole_s = whole_s if self._stored_index is None else max(self._whole_s, whole_s)
-        self._has_base |= position.base_at_us > 0
+        if position.base_at_us is not None:
+            self._has_base = position.base_at_us > 0
         # An archiver that asks again and again, but cannot store, must not delay erasures for ever.
         if self.lacks(position.after) or position.after == self._store.machine.applied_index:
             self._stored_index = position.after
@@ -169,7 +170,7 @@ class Archiver:
 
     def holds(self, index: int) -> bool | None:
         """Whether a restore from the archive is known to have the entry `index`."""
-        return self._has_base and not self.lacks(index) if self._is_known else None
+        return bool(self._has_base) and not self.lacks(index) if self._is_known else None
 
     def age_s(self) -> float | None:
         """The time since the archive was last known to hold every write."""
@@ -193,7 +194,7 @@ class Archiver:
                 "the archive has a gap, because the log was compacted before the archiver had stored it: "
                 f"start `stele backup follow`, or read its log. It then takes a base backup. {_WAY_OUT}"
             )
-        if not self._has_base:
+        if self._has_base is False:
             return (
                 "the newest writes in the archive cannot be restored until `stele backup follow` has stored "
                 "a base backup: wait for it, or read its log"

@@ -2,16 +2,21 @@
 
 import itertools
 from collections import Counter
+from unittest.mock import Mock
 
 import obstore
+import pyrage
 import pytest
-from obstore.exceptions import GenericError
+from obstore.exceptions import AlreadyExistsError, GenericError
 from obstore.store import MemoryStore
 
 from node.upkeep import archive_segments, archiver
-from stele.backup import follow
+from stele.backup import archive, follow
+from stele.backup.archive import Archive
+from stele.backup.repository import Repository, RepositoryFailed
 from stele.client import Conflict
 from stele.format.times import format_time
+from stele.wire.cluster import ArchivePosition
 from tests.advice.following import advised
 from tests.archive.archiving import now, segments_in, succeeds
 from tests.waiting import HANG_S, eventually
@@ -26,7 +31,7 @@ class Bucket:
 
     def __init__(self, monkeypatch):
         self.requests, self.written, self.is_down = Counter(), Counter(), False
-        stores = {}
+        self.refused, stores = 0, {}
         monkeypatch.setattr(
             "stele.backup.repository.open_store", lambda url: stores.setdefault(url, MemoryStore())
         )
@@ -36,6 +41,7 @@ class Bucket:
     def _counted(self, name, function):
         def request(store, path, *arguments, **options):
             if self.is_down:
+                self.refused += 1
                 raise GenericError("503 Service Unavailable")
             self.requests[name] += 1
             self.written[path if name in ("put", "open_writer") else ""] += name in ("put", "open_writer")
@@ -124,9 +130,9 @@ def test_a_gap_is_reported_and_begins_a_base(new_site, monkeypatch):
     assert "a restore may bring" in site.stele("erasure", "show", "books", erasure().seq, "--wait").err
 
     with monkeypatch.context() as patches:
-        patches.setattr(follow.Archiver, "_keep_base", lambda *_: None)
+        patches.setattr(follow.Archiver, "_take_base", Mock(side_effect=RepositoryFailed("503")))
         follower = site.follow(until_base=False)
-        follower.until_said("archiving again")
+        follower.until_said("cannot take a base")
         follower.catch_up()
         assert (erasure().archived, "archive-gap" in site.node.alarms()) == (False, True)
         text = site.restore().refused(2, "gap")
@@ -217,7 +223,10 @@ def test_requests_to_the_bucket_follow_the_writes(site, bucket, monkeypatch):
 
     assert requests_during(lambda: site.put(*"abcdef")).keys() == {"put"}
     eventually(lambda: not requests_during(lambda: None), "an idle cluster causes no request")
-    assert 3_600 / follow.HEARTBEAT_S + 3_600 / follow.BASE_LOOKUP_S <= 20
+    (chain,) = Archive(Repository(BUCKET)).chain_ids()
+    bucket.requests.clear()
+    assert follower.archiver._newest_base(ArchivePosition(chain))
+    assert 3_600 / follow.HEARTBEAT_S + bucket.requests.total() * 3_600 / follow.BASE_LOOKUP_S <= 20
 
     monkeypatch.setattr(follow, "BASE_AFTER_SIZE_BYTES", 10_000)
     site.books.put("t", "large", {"text": "x" * 10_000})
@@ -245,3 +254,119 @@ def test_segments_go_on_while_a_base_is_copied(site, monkeypatch):
     assert site.restore("--until", format_time(chain.bases[1].link.at_us), "--yes").documents() == [
         "meanwhile"
     ]
+
+
+def test_an_archiver_that_cannot_store_does_not_delay_an_erasure_for_ever(new_site, bucket):
+    site = new_site(erasure_wait_s=0)
+    follower = site.follow(BUCKET)
+    bucket.is_down = True
+    erasure = erase(site, "a")
+    follower.until_said("cannot archive")
+    for _ in range(100):
+        requests = bucket.refused
+        eventually(lambda: erasure().complete or bucket.refused > requests, "the archiver asks")  # noqa: B023
+        if erasure().complete or "archive-gap" in site.node.alarms():
+            break
+        site.node.advance(5)
+    else:
+        pytest.fail("the archiver was not given up")
+    assert erasure().archived is False
+
+
+def test_the_end_of_a_chain_is_in_its_last_folder(site, monkeypatch):
+    monkeypatch.setattr(archive, "_FOLDER_ENTRIES", 2)
+    follower = site.follow()
+    for key in "abcde":
+        site.put(key)
+        follower.catch_up()
+    follower.stop()
+    last = segments_in(site.place)[-1]
+    assert last.parent != segments_in(site.place)[0].parent
+    assert site.place / site.chains()[0].end.path == last
+    assert site.restore().documents() == [*"abcde"]
+
+
+def test_a_part_of_a_backlog_does_not_vouch_for_the_present(site, monkeypatch):
+    site.follow().stop()
+    site.put(*"abc")
+    written = now()
+    monkeypatch.setattr(archive_segments, "RECORDS_SIZE_BYTES_MAX", 1)
+    site.follow(until_base=False).catch_up()
+    assert site.restore("--until", written, "--yes").documents() == [*"abc"]
+
+
+def test_an_archiver_whose_first_segment_fails_continues_where_another_has_stopped(site, monkeypatch):
+    store, blocked = Archive.store, {}
+
+    def failing(self, *arguments):
+        if blocked.setdefault("archive", self) is self:
+            raise RepositoryFailed("503")
+        return store(self, *arguments)
+
+    monkeypatch.setattr(Archive, "store", failing)
+    late = site.follow(until_base=False)
+    late.until_said("cannot archive")
+    site.follow().stop()
+    site.put("between")
+    blocked["archive"] = None
+    late.catch_up()
+    assert site.restore().documents() == ["between"]
+
+
+@pytest.mark.parametrize("lost", ["all segments", "one segment", "the bases"])
+def test_an_archive_that_cannot_be_restored_is_reported_and_gets_a_base(site, monkeypatch, lost):
+    follower = site.follow()
+    for key in "abc":
+        site.put(key)
+        follower.catch_up()
+    follower.stop()
+    with_entries = [each for each in segments_in(site.place) if len({*each.name.split("-")[:2]}) == 2]
+    files = {
+        "all segments": segments_in(site.place),
+        "one segment": with_entries[-2:-1],
+        "the bases": list(site.place.glob("archive/bases/backups/*")),
+    }
+    for each in files[lost]:
+        each.unlink()
+    with monkeypatch.context() as patches:
+        patches.setattr(follow.Archiver, "_take_base", Mock(side_effect=RepositoryFailed("503")))
+        follower = site.follow(until_base=False)
+        eventually(lambda: "archive-gap" in site.node.alarms(), "the alarm is raised")
+        erasure = erase(site, "erased")
+        until_complete(erasure)
+        assert erasure().archived is False
+    follower.until_said("stored the base")
+    assert site.restore().documents() == [*"abc"]
+
+
+def test_a_conflict_that_has_stored_nothing_is_not_taken_for_success(site, bucket, monkeypatch):
+    follower = site.follow(BUCKET)
+    put, conflicts = obstore.put, [AlreadyExistsError("409 ConditionalRequestConflict")]
+
+    def conflicting(*arguments, **options):
+        if conflicts:
+            raise conflicts.pop()
+        return put(*arguments, **options)
+
+    monkeypatch.setattr(obstore, "put", conflicting)
+    for key in "ab":
+        site.put(key)
+        follower.catch_up()
+    assert site.restore(place=BUCKET).documents() == ["a", "b"]
+
+
+def test_new_recipients_begin_a_base(site):
+    site.follow().stop()
+    site.follow(recipient=(str(pyrage.x25519.Identity.generate().to_public()),))
+    assert [bool(each.backup.recipients) for each in site.chains()[0].bases] == [False, True]
+
+
+def test_a_base_restores_its_own_time_although_a_write_overtook_the_request(site, monkeypatch):
+    segments = site.node.node.services.segments
+    after = segments.after
+    # As if each request had waited a minute for its read barrier.
+    monkeypatch.setattr(segments, "after", lambda position, asked_us: after(position, asked_us - 60_000_000))
+    site.follow().stop()
+    site.put("a")
+    site.follow(until_base=False).catch_up()
+    assert site.restore("--until", format_time(site.chains()[0].until_us), "--yes").documents() == ["a"]

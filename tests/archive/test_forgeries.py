@@ -14,14 +14,18 @@ from consensus.log import record
 from consensus.log.durable_log import DurableLog
 from node.cli import checked_restore
 from node.stamps import Stamps
+from node.trust.keys.key_journal import RecordedKeys
 from node.trust.keys.key_rotation import add_log_key, rotate_log
 from node.trust.keys.signing_keys import load_log_keys
 from stele.backup.archive import Archive
 from stele.backup.repository import Repository
 from stele.backup.segment import Body, Served, SignedHead, digest, message
 from stele.encryption import Identities, Recipients
+from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidNote
-from stele.format.note import SigningKey
+from stele.format.key_statement import reset_log_text
+from stele.format.note import SigningKey, sign_note
+from stele.verify.key_history import KEYS_TABLE
 from storage.commands import Operation, Transact, encode_group
 from storage.store import Store
 from tests.advice.following import advised
@@ -77,11 +81,11 @@ def forged_put(ledger="books"):
     return encode_group([Transact(ledger, stamps.transaction_id(at), at, "root", (put,))], at)
 
 
-def append(place, key, *, named=None):
+def append(place, key, *, named=None, payload=None):
     """Continue the archive with a put, in a segment that `key` signs and that names the key `named`."""
     archive = Archive(Repository(str(place)))
     end = archive.read(archive.end(archive.chain_ids()[0])).head
-    entry = record.encode(end.last + 1, 1 << 20, record.Kind.REGULAR, forged_put())
+    entry = record.encode(end.last + 1, 1 << 20, record.Kind.REGULAR, payload or forged_put())
     body = Body([entry]).encoded()
     head = msgspec.structs.replace(
         end,
@@ -265,3 +269,16 @@ def test_a_segments_message_is_never_the_text_of_a_note():
     signed = message(b"any head")
     with pytest.raises(InvalidNote):
         SigningKey("bank/books", Ed25519PrivateKey.generate()).sign(signed[:17].decode() + "\n1\nroot\n")
+
+
+def test_a_forger_cannot_make_its_key_the_log_key_by_a_reset(made, place):
+    with closing(Store.open(made.node.config.data_dir, ignore_mark=True)) as store:
+        name = RecordedKeys(store).history().log.name
+    stranger, stamps = Ed25519PrivateKey.generate(), Stamps()
+    signer, at = SigningKey(name, stranger), stamps.now_us()
+    document = canonicalize({"statement": sign_note(reset_log_text(signer.verifier_key()), signer)})
+    put = Operation("put", KEYS_TABLE, "log", document, stamps.salt())
+    reset = Transact("$system", stamps.transaction_id(at), at, "root", (put,))
+    append(place, stranger, payload=encode_group([reset], at))
+    assert steled("check-backup", place, "--policy", made.policy).code == 1
+    restore(made, place).refused(1, "no log key of this cluster")

@@ -1,17 +1,23 @@
 """Several histories in one archive, pruning, and the commands of release 0.6.0."""
 
+import json
+import os
 import shutil
 import subprocess
-from datetime import UTC, datetime
-from unittest.mock import patch
+from datetime import UTC, datetime, timedelta
+from unittest.mock import Mock, patch
 
 import pytest
+from obstore.exceptions import GenericError
 
 from stele.backup import follow
-from stele.cli import backups
+from stele.backup.archive import SegmentName
+from stele.backup.chains import Base, Chain, history_ends
+from stele.backup.repository import ChainLink
+from stele.cli import archives, backups
 from stele.format.times import datetime_of, format_time
 from tests.advice.following import advised
-from tests.archive.archiving import now, segments_in, succeeds
+from tests.archive.archiving import now, segments_in, steled, succeeds
 from tests.forks import environment_of
 from tests.node.served import ServedNode
 from tests.releases import V0_6, python_command, tree_of
@@ -201,3 +207,103 @@ def test_release_0_6_neither_deletes_nor_restores_a_part_of_the_archive(site):
         assert old("create", site.place) == 0
     assert old("prune", site.place, "--keep", 1, "--delete-unreadable") == 0
     assert files_in(site.place) == files
+
+
+@pytest.mark.parametrize(("end_us", "ends"), [(15, ["new"]), (25, ["old", "new"])])
+def test_a_chain_that_grew_after_the_comparison_is_a_history_of_its_own(end_us, ends):
+    old = Chain("old", [Base(None, ChainLink("old", 10, {}))], SegmentName("old", 9, 8, end_us))
+    new = Chain("new", [Base(None, ChainLink("new", 20, {"old": 20}))], None)
+    assert [each.id for each in history_ends([old, new])] == ends
+
+
+def test_a_base_without_its_proving_segment_does_not_count(site):
+    archive(site, "a")
+    archive(site, "b", whole=True)
+    older, newer = site.chains()[0].bases
+    (proof,) = [each for each in segments_in(site.place) if str(newer.link.at_us) in each.name]
+    proof.unlink()
+    assert site.stele("backup", "verify", site.place).code == 6
+    listed = site.stele("backup", "list", site.place, "--archive", "-o", "json").json
+    assert listed[1]["restores_until"] is None
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    assert site.chains()[0].bases == [older, newer]
+
+
+def test_a_deleted_ledger_does_not_show_that_a_history_was_continued(site):
+    scratch = site.client.ledger(site.client.create_ledger("scratch", deletion_protection=False).name)
+    scratch.create_table("t")
+    follower = site.follow()
+    before = now()
+    site.put("only in the old history")
+    succeeds(site.stele("verify", "books", "--policy", site.policy))
+    follower.catch_up()
+    scratch.put("t", "last", {})
+    follower.catch_up()
+    site.replace_by(site.restore("--until", before, "--yes"))
+    site.client.delete_ledger("scratch")
+    archive(site)
+    assert "diverged" in succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0)).err
+    assert len(site.chains()) == 2
+
+
+def test_a_later_backup_of_another_history_needs_a_choice(site):
+    site.stop()
+    shutil.copytree(site.node.config.data_dir, site.folder / "copy")
+    site.restart()
+    archive(site, *map(str, range(30)))
+    site.stop()
+    site.start(ServedNode(site.folder, {"data_dir": site.folder / "copy"}))
+    site.put("only in the backup")
+    succeeds(site.stele("backup", "create", site.place))
+    site.restore().refused(2, "another history")
+
+
+def test_only_the_older_of_archive_and_backups_can_be_abandoned_whole(site, monkeypatch):
+    archive(site, "a")
+    site.put("only in the backup")
+    backup = succeeds(site.stele("backup", "create", site.place, "-o", "json")).json["id"]
+    prune = "backup", "prune", site.place, "--keep-days", 0
+    assert site.stele(*prune, "--abandon", backup).code == 2
+    monkeypatch.setattr(archives, "_ENDED_AFTER", timedelta())
+    abandon = advised(r"prune with (--abandon \S+)", succeeds(site.stele(*prune)).err)
+    assert site.stele(*prune, *abandon, "--abandon", backup).code == 2
+    succeeds(site.stele(*prune, *abandon))
+    assert [each.name for each in files_in(site.place) if "files" not in each.parts] == ["id"]
+    assert site.restore().documents() == ["a", "only in the backup"]
+
+
+def test_check_backup_checks_both_the_archive_and_the_newest_backup(site):
+    archive(site, "a")
+    site.put("b")
+    succeeds(site.stele("backup", "create", site.place))
+    check = "check-backup", site.place, "--policy", site.policy, "--json"
+    report = json.loads(succeeds(steled(*check)).out)
+    assert report["backup"] != report["archive"]["backup"]
+    for folder in ("files", "archive/bases/files"):
+        (site.place / folder).rename(site.folder / "away")
+        assert steled(*check).code == 1
+        (site.folder / "away").rename(site.place / folder)
+
+
+@pytest.mark.parametrize("kind", ["file", "link", "folder", "denied"])
+def test_the_commands_on_backups_need_no_archive(site, monkeypatch, kind):
+    succeeds(site.stele("backup", "create", site.place))
+    top = site.place / "archive"
+    if kind == "denied":
+        denial = GenericError("Server returned non-2xx status code: 403 Forbidden: Access Denied")
+        monkeypatch.setattr("stele.backup.archive.open_folder", Mock(side_effect=denial))
+    elif kind == "folder":
+        (top / "log").mkdir(parents=True)
+    else:
+        top.write_text("notes") if kind == "file" else top.symlink_to(site.folder)
+    for command in (["list"], ["verify"], ["prune", "--keep", 1], ["restore", site.folder / "restored"]):
+        succeeds(site.stele("backup", command[0], site.place, *command[1:]))
+
+
+def test_prune_deletes_the_draft_of_a_killed_archiver(site):
+    archive(site, "a")
+    draft = segments_in(site.place)[0].with_name(".stele-0123456789abcdef.tmp")
+    draft.write_text("contents")
+    os.utime(draft, (0, 0))
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    assert not draft.exists()

@@ -37,7 +37,7 @@ class PositionBody(Strict, kw_only=True, frozen=True):
     """What the archiver has stored: the log of `chain` up to the entry `after`, whose hash is `previous`.
 
     `after` is null in a new chain. `at_us` and `cursor` are those of the last segment. `base_at_us` is the
-    time of the chain's newest base backup, or 0.
+    time of the chain's newest base backup: 0 without one, and null if that is not known.
     """
 
     chain: _ChainId
@@ -45,7 +45,7 @@ class PositionBody(Strict, kw_only=True, frozen=True):
     previous: Annotated[str, Meta(pattern="^([0-9a-f]{64})?$")] = ""
     at_us: Count = 0
     cursor: Annotated[str, Meta(max_length=64)] = ""
-    base_at_us: Count = 0
+    base_at_us: Count | None = None
 
 
 @ROUTES(

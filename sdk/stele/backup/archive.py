@@ -13,12 +13,14 @@ import io
 import os
 import re
 import secrets
+import time
 import zlib
 from collections import deque
 from collections.abc import Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from itertools import islice
+from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
@@ -26,7 +28,7 @@ import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError
 
 from stele.backup.directory import open_folder
-from stele.backup.repository import BackupArchived, BackupInvalid, Repository
+from stele.backup.repository import ORPHANED_AFTER, BackupArchived, BackupInvalid, Repository
 from stele.backup.segment import (
     BODY_SIZE_BYTES_MAX,
     CHAIN_ID,
@@ -38,7 +40,8 @@ from stele.backup.segment import (
     check_body,
     digest,
 )
-from stele.common.object_store import is_archived, is_unsupported
+from stele.common.drafts import is_draft
+from stele.common.object_store import is_archived
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded, Recipients
 from stele.encryption.streams import decrypted, encrypting
 
@@ -118,7 +121,6 @@ class Archive:
     def __init__(self, repository: Repository, *, create: bool = False) -> None:
         self.place = repository.place
         self._repository = repository
-        self._has_conditional_writes = True
         root = repository.root
         self.bases = Repository(
             str(root / _BASES) if root else f"{self.place.rstrip('/')}/{_BASES}", create=create
@@ -126,12 +128,13 @@ class Archive:
 
     @classmethod
     def find(cls, repository: Repository) -> Archive | None:
-        """The archive in a repository; None if no archiver has stored anything there."""
-        if "log" in _listing(repository, _TOP):
-            return cls(repository)
-        if "bases" in _listing(repository, _TOP) and (archive := cls(repository)).bases.manifests():
-            return archive
-        return None
+        """The archive in a repository; None if it has neither a segment nor a base."""
+        found = _listing(repository, _TOP)
+        has_chains = "log" in found and any(map(_is_chain, _listing(repository, _LOG)))
+        if not (has_chains or "bases" in found):
+            return None
+        archive = cls(repository)
+        return archive if archive.bases.manifests() or any(map(archive.end, archive.chain_ids())) else None
 
     def destination_id(self) -> str:
         """The random id of this destination, which the first call creates."""
@@ -140,7 +143,7 @@ class Archive:
             with suppress(FileNotFoundError):
                 return bytes(obstore.get(store, _ID).bytes()).decode(errors="replace").strip()
             with suppress(AlreadyExistsError):  # Another archiver was faster.
-                self._put_new(_ID, f"{secrets.token_hex(16)}\n".encode())
+                self._repository.create(_ID, f"{secrets.token_hex(16)}\n".encode())
             if self._repository.root:
                 os.sync()
             return bytes(obstore.get(store, _ID).bytes()).decode().strip()
@@ -157,19 +160,7 @@ class Archive:
                 with self._repository.writer(path) as file:
                     file.write(content)
             else:
-                with suppress(AlreadyExistsError):  # The response to an earlier attempt was lost.
-                    self._put_new(path, content)
-
-    def _put_new(self, path: str, content: bytes) -> None:
-        if self._has_conditional_writes:
-            try:
-                obstore.put(self._repository.store, path, content, mode="create")
-            except (BaseError, NotImplementedError) as error:
-                if not is_unsupported(error):
-                    raise
-                self._has_conditional_writes = False
-        if not self._has_conditional_writes:
-            obstore.put(self._repository.store, path, content)
+                self._repository.create(path, content, is_unique=True)
 
     def chain_ids(self) -> list[str]:
         return list(filter(_is_chain, _listing(self._repository, _LOG)))
@@ -232,15 +223,25 @@ class Archive:
             threads.shutdown(wait=False, cancel_futures=True)
 
     def delete(self, chain: str, names: Iterable[SegmentName]) -> None:
-        """Delete segments of a chain, and the folders that become empty."""
+        """Delete segments of a chain. In a directory, also delete old drafts and empty folders."""
         paths = (each.path for each in names)
         while batch := list(islice(paths, _DELETED_AT_ONCE_MAX)):
             self._repository.discard(batch)
         if root := self._repository.root:
-            # The last folder may be in use by the archiver.
-            for folder in self._folders(chain)[:-1]:
-                with suppress(OSError):  # It is not empty.
-                    (root / _LOG / chain / folder).rmdir()
+            with _failing(self._repository, f"{_LOG}/{chain}"):
+                for folder in self._folders(chain):
+                    _tidy(root / _LOG / chain / folder)
+
+
+def _tidy(folder: Path) -> None:
+    """Delete what killed archivers have left in a folder, and the folder if it is empty. Raises OSError."""
+    before_s = time.time() - ORPHANED_AFTER.total_seconds()
+    for each in folder.iterdir():
+        with suppress(FileNotFoundError):  # A running archiver has renamed it.
+            if is_draft(each.name) and each.lstat().st_mtime < before_s:
+                each.unlink()
+    if not any(folder.iterdir()):
+        folder.rmdir()
 
 
 @contextmanager
@@ -258,6 +259,8 @@ def _listing(repository: Repository, folder: str) -> list[str]:
     """
     with _failing(repository, folder):
         if repository.root:
+            if folder == _TOP and (repository.root / _TOP).is_file():
+                return []
             with suppress(FileNotFoundError), open_folder(repository.root, folder) as descriptor:
                 return sorted(os.listdir(descriptor))
             return []

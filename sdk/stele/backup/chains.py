@@ -90,25 +90,27 @@ def history_ends(chains: list[Chain]) -> list[Chain]:
     return [each for each in based if not any(other.continues(each) for other in based)] or based
 
 
-def reach_of(archive: Archive, chain: Chain) -> dict[str, int | None]:
-    """By the id of each base, the latest time that it can restore; None if its first segment is missing.
+def reach_of(archive: Archive, bases: list[Base]) -> dict[str, SegmentName]:
+    """By id, the newest segment that each of a chain's bases reaches without a gap.
 
-    Judges by the names of the segments only. Raises RepositoryFailed.
+    A base is left out unless it reaches the segment that proves it. Judges by the names of the segments only.
+    Raises RepositoryFailed.
     """
-    reach: dict[str, int | None] = {each.backup.id: None for each in chain.bases}
-    waiting, running = list(chain.bases), list[str]()
-    index = until_us = 0
-    for name in archive.names(chain.id, waiting[0].backup.applied_index if waiting else 0):
-        if name.after > index:
-            reach |= dict.fromkeys(running, until_us)
-            running, until_us = [], 0
+    reach: dict[str, SegmentName] = {}
+    waiting, unproved, running = list(bases), list[Base](), list[str]()
+    newest = None
+    for name in needed_by(archive, bases[0]) if bases else ():
+        if newest is not None and name.after > newest.last:
+            reach |= dict.fromkeys(running, newest)
+            unproved, running = [], []
         while waiting and waiting[0].needs(name):
             if name.after <= (base := waiting.pop(0)).backup.applied_index:
-                running.append(base.backup.id)
-        index, until_us = name.last, max(until_us, name.at_us)
-    reach |= dict.fromkeys(running, until_us)
-    starts = {each.backup.id: each.link.at_us for each in chain.bases}
-    return {each: at_us if at_us and at_us >= starts[each] else None for each, at_us in reach.items()}
+                unproved.append(base)
+        if unproved:
+            running += [each.backup.id for each in unproved if each.link.at_us == name.at_us]
+            unproved = [each for each in unproved if each.link.at_us != name.at_us]
+        newest = max(newest or name, name, key=lambda each: (each.last, each.at_us))
+    return reach | (dict.fromkeys(running, newest) if newest else {})
 
 
 def needed_by(archive: Archive, base: Base) -> Iterator[SegmentName]:
@@ -147,7 +149,21 @@ def choose(
     else:
         _check_one_cluster(archive, [*backups, *(base.backup for each in chains for base in each.bases)])
         chain = _latest(archive, chains, backups) if until_us is None else _at(archive, chains, until_us)
+        if until_us is None:
+            _check_no_other(repository, archive, chain, backups)
         base = [each for each in chain.bases if until_us is None or each.link.at_us <= until_us][-1]
+    return _source(archive, chain, base, until_us)
+
+
+def newest_of(archive: Archive, warn: Callable[[str], None]) -> Source:
+    """The newest data of an archive, whatever backups lie beside it. Raises as `choose`."""
+    chain = _latest(archive, read_chains(archive), [])
+    for why in archive.bases.unreadable.values():
+        warn(why)
+    return _source(archive, chain, chain.bases[-1], None)
+
+
+def _source(archive: Archive, chain: Chain, base: Base, until_us: int | None) -> Source:
     return Source(archive.bases, archive.bases.get(base.backup.id), archive, chain.end, until_us)
 
 
@@ -185,15 +201,33 @@ def _latest(archive: Archive, chains: list[Chain], backups: list[Backup]) -> Cha
             f"{format_time(chains[-1].until_us)}, but without a readable base, so those writes cannot be "
             f"restored. To restore without them, add --backup {newest.id}"
         )
-    last_index = chain.end.last if chain.end else 0
-    for each in reversed(backups):
-        is_contained = each.recoveries == newest.recoveries and each.applied_index <= last_index
-        if time_of(each.id) > datetime_of(chain.until_us) and not is_contained:
-            raise RepositoryFailed(
-                f"the archive ends at {format_time(chain.until_us)}, and the backup {each.id} is newer: "
-                f"choose that backup with --backup {each.id}, or the archive with --backup {newest.id}"
-            )
     return chain
+
+
+def _check_no_other(repository: Repository, archive: Archive, chain: Chain, backups: list[Backup]) -> None:
+    """Raise RepositoryFailed if a backup is of a later recovery than the chain, or may have later writes."""
+    base = chain.bases[-1].backup
+    for each in reversed(backups):
+        is_other = not set(each.recoveries) <= set(base.recoveries)
+        if is_other or (is_after(each, chain) and not _ends_alike(repository, archive, chain, each)):
+            raise RepositoryFailed(
+                f"the archive ends at {format_time(chain.until_us)}, and the backup {each.id} is newer or of "
+                f"another history: choose that backup with --backup {each.id}, or the archive with --backup "
+                f"{base.id}"
+            )
+
+
+def is_after(backup: Backup, chain: Chain) -> bool:
+    """Whether a backup was made after a chain's end."""
+    return time_of(backup.id) > datetime_of(chain.until_us)
+
+
+def _ends_alike(repository: Repository, archive: Archive, chain: Chain, backup: Backup) -> bool:
+    """Whether a backup ends with the chain's newest block, as that of an idle cluster does."""
+    lineage = repository.lineage(backup.id)
+    if lineage is None or chain.end is None or backup.applied_index > chain.end.last:
+        return False
+    return set(archive.read(chain.end).head.journals) <= set(lineage.journals)
 
 
 def _at(archive: Archive, chains: list[Chain], until_us: int) -> Chain:

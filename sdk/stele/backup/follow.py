@@ -15,7 +15,7 @@ from dataclasses import dataclass
 import msgspec
 
 from stele.backup.archive import Archive
-from stele.backup.chains import read_chains
+from stele.backup.chains import Base, reach_of, read_chains
 from stele.backup.repository import Backup, BackupInvalid, ChainLink, RepositoryFailed
 from stele.backup.segment import Head, SegmentInvalid, Served, check_body
 from stele.client import BlockingClient, ServerFailed, SteleError, Unavailable
@@ -33,7 +33,7 @@ BASE_AFTER_SIZE_BYTES = 1 << 30
 """A base is also taken after this many bytes of entries, which bounds the time of a replay."""
 
 BASE_LOOKUP_S = 3_600.0
-"""How often the archiver checks that the destination still has a base of its chain."""
+"""How often the archiver checks that the destination still has a base, and all segments after it."""
 
 _RETRY_S_MIN = 0.25
 _RETRY_S_MAX = 5.0
@@ -50,6 +50,11 @@ class _Chain:
 
     position: ArchivePosition
     base: ChainLink | None = None
+    """The newest base from which the chain can be restored up to `position`."""
+
+    is_looked_up: bool = False
+    """Whether the archiver has looked for such a base."""
+
     stored_s: float = 0.0
     size_bytes: int = 0
     """The size of the entries since the last base."""
@@ -84,8 +89,8 @@ class Archiver:
         self._copy_base = copy_base
         self._check_place = check_place
         self._report = report
-        self._links: dict[str, ChainLink | None] = {}
-        """The links of the bases that were read, by id."""
+        self._outlines: dict[str, Backup | None] = {}
+        """The manifests that were read, by id."""
 
     def run(self, stopped: threading.Event) -> None:
         """Archive until `stopped` is set.
@@ -107,6 +112,8 @@ class Archiver:
                     raise
                 if slug in ("archive-gap", "archiver-unknown"):
                     ended = slug
+                elif chain.position.after is None:  # Another archiver may begin the chain meanwhile.
+                    ended = ended or "unbegun"
                 if not failures or began_s - reported_s >= _REPORT_INTERVAL_S:
                     reported_s = began_s
                     self._report(f"cannot archive; retrying: {error}")
@@ -142,11 +149,11 @@ class Archiver:
         except BackupInvalid as error:
             self._report(f"warning: beginning another chain, because {error}")
             position = ArchivePosition(self._client.register_archiver(destination, broken=chain_id).chain)
-        joined = _Chain(position, self._newest_base(position.chain))
+        if former is None or former.position.chain != position.chain:
+            self._report(f"archiving into {self._archive.place}, chain {position.chain}")
         if former is not None:
             former.position = ArchivePosition("")
-        self._report(f"archiving into {self._archive.place}, chain {position.chain}")
-        return joined
+        return _Chain(position)
 
     def _step(self, chain: _Chain) -> bool:
         """Fetch the next segment, and store it if it has news. Returns whether the leader has no more."""
@@ -154,7 +161,7 @@ class Archiver:
         asked = msgspec.structs.replace(
             position,
             cursor="" if wanted else position.cursor,
-            base_at_us=chain.base.at_us if chain.base else 0,
+            base_at_us=(chain.base.at_us if chain.base else 0) if chain.is_looked_up else None,
         )
         served, head = _opened(self._client.archive_segment(asked), asked)
         now_s = time.monotonic()
@@ -171,10 +178,11 @@ class Archiver:
     def _keep_base(self, chain: _Chain, stopped: threading.Event) -> None:
         """Take a base if the destination lacks a recent one. Retries until the archiver leaves the chain."""
         pause_s = _BASE_RETRY_S_MIN
-        while (chain_id := chain.position.chain) and not stopped.is_set():
+        while (position := chain.position).chain and not stopped.is_set():
             try:
-                known, chain.base = chain.base, self._newest_base(chain_id)
-                if chain.base != known:  # Another archiver has taken it.
+                known, chain.base = chain.base, self._newest_base(position)
+                chain.is_looked_up = True
+                if known and chain.base != known:  # Another archiver has taken it.
                     chain.size_bytes = 0
                 if self._is_whole_due or _is_base_due(chain):
                     self._take_base(chain, stopped)
@@ -197,7 +205,7 @@ class Archiver:
         continues = chain.base.continues if chain.base else self._continued(head)
         link = ChainLink(head.chain, head.at_us, continues)
         backup = self._archive.bases.complete(msgspec.structs.replace(backup, link=link))
-        self._links[backup.id] = chain.base = link
+        chain.base = link
         chain.size_bytes -= size_bytes
         self._is_whole_due = False
         self._report(f"stored the base {backup.id}, which restores from {format_time(head.at_us)} on")
@@ -214,18 +222,25 @@ class Archiver:
                         f"warning: cannot tell whether the cluster has all writes of {each}: {error}"
                     )
                     continue
-                if self._client.compare_journals(journals).continues:
+                compared = self._client.compare_journals(journals)
+                # A ledger that was deleted since is no evidence.
+                present = {journal.number for journal in compared.journals}
+                if compared.continues and all(journal.number in present for journal in journals):
                     found[each.id] = head.at_us
         return found
 
-    def _newest_base(self, chain_id: str) -> ChainLink | None:
+    def _newest_base(self, position: ArchivePosition) -> ChainLink | None:
+        """The chain's newest base with the present recipients, if its segments reach `position`."""
         bases = self._archive.bases
         for manifest in reversed(bases.manifests().values()):
-            if manifest.id not in self._links:
-                backup = bases.outline(manifest)
-                self._links[manifest.id] = (backup and backup.link) or None
-            if (link := self._links[manifest.id]) and link.chain == chain_id:
-                return link
+            if manifest.id not in self._outlines:
+                self._outlines[manifest.id] = bases.outline(manifest)
+            backup = self._outlines[manifest.id]
+            if not (backup and backup.link and backup.link.chain == position.chain):
+                continue
+            if backup.recipients == self._recipients.names:
+                reached = reach_of(self._archive, [Base(backup, backup.link)]).get(backup.id)
+                return backup.link if reached and reached.last >= (position.after or 0) else None
         return None
 
 

@@ -357,6 +357,7 @@ class Repository:
         self.archived: set[str] = set()
         """Ids of the backups whose manifest is unreadable only because it is in an archive storage tier."""
         self._unreadable_paths: list[str] = []
+        self._has_conditional_writes = True
         self._file_lists: dict[str, Sequence[BackupFile]] = {}
         """By the path of the manifest, with the most recently used last."""
         if not place or place.startswith("memory:"):
@@ -709,8 +710,8 @@ class Repository:
                 with suppress(FileNotFoundError), open_folder(self.root, _BACKUPS):
                     pass  # This refuses a link, which obstore would follow.
             if backup.recipients and not all(each.is_encrypted for each in others.values()):
-                self._create(_manifest_path(backup.id, is_encrypted=False), _NOTICE)
-            self._create(path, manifest)
+                self.create(_manifest_path(backup.id, is_encrypted=False), _NOTICE)
+            self.create(path, manifest)
             if self._is_local:
                 os.sync()
             try:
@@ -722,27 +723,34 @@ class Repository:
             raise self.failure(error) from error
         return backup
 
-    def _create(self, path: str, content: bytes) -> None:
-        """Write an object that does not exist yet. Raises BaseError and OSError."""
+    def create(self, path: str, content: bytes, *, is_unique: bool = False) -> None:
+        """Write an object that does not exist yet. Raises AlreadyExistsError, other BaseErrors and OSError.
+
+        `is_unique`: no other content can have this path, which saves checks without conditional writes.
+        """
         try:
-            self._put_if_absent(path, content)
+            self._put_if_absent(path, content, is_unique=is_unique)
         except AlreadyExistsError:
-            # If the answer to the first request was lost, the repeated one finds this object.
+            # If the answer to the first request was lost, the repeated one finds this object. S3 gives the
+            # same error for a conflict that has stored nothing.
             if bytes(obstore.get(self.store, path).bytes()) != content:
                 raise
 
-    def _put_if_absent(self, path: str, content: bytes) -> None:
-        """Create an object unless `path` exists. Raises AlreadyExistsError, other BaseErrors and OSError."""
-        try:
-            obstore.put(self.store, path, content, mode="create")
-        except (BaseError, NotImplementedError) as error:
-            if not is_unsupported(error):
-                raise
-            # Without conditional writes, only backups with the same millisecond in their ids can collide.
-            if all(each.path != path for each in self._list(_BACKUPS)):
-                obstore.put(self.store, path, content)
-            if bytes(obstore.get(self.store, path).bytes()) != content:
-                raise AlreadyExistsError(f"another backup has written {path}: make this one again") from error
+    def _put_if_absent(self, path: str, content: bytes, *, is_unique: bool) -> None:
+        if self._has_conditional_writes:
+            try:
+                obstore.put(self.store, path, content, mode="create")
+            except (BaseError, NotImplementedError) as error:
+                if not is_unsupported(error):
+                    raise
+                self._has_conditional_writes = False
+            else:
+                return
+        # Without conditional writes, only backups with the same millisecond in their ids can collide.
+        if is_unique or all(each.path != path for each in self._list(_BACKUPS)):
+            obstore.put(self.store, path, content)
+        if not is_unique and bytes(obstore.get(self.store, path).bytes()) != content:
+            raise AlreadyExistsError(f"another backup has written {path}: make this one again")
 
     def _check_kept(self, backup: Backup) -> None:
         """Raise RepositoryFailed unless all files of the backup exist with the right size."""

@@ -2,24 +2,40 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, timedelta
 from itertools import takewhile
 from typing import Annotated
 
 from cyclopts import Parameter
 from cyclopts.validators import Number
-from obstore.exceptions import PermissionDeniedError
 
 from stele.backup.archive import Archive
-from stele.backup.chains import Base, Chain, history_ends, needed_by, reach_of, read_chains, staying_bases
+from stele.backup.chains import (
+    Base,
+    Chain,
+    history_ends,
+    is_after,
+    needed_by,
+    reach_of,
+    read_chains,
+    staying_bases,
+)
 from stele.backup.follow import Archiver, in_background
-from stele.backup.repository import Backup, BackupArchived, BackupInvalid, Repository, RepositoryFailed
+from stele.backup.repository import (
+    Backup,
+    BackupArchived,
+    BackupInvalid,
+    Repository,
+    RepositoryFailed,
+    time_of,
+)
 from stele.backup.segment import Head
 from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, recipients_of
 from stele.cli.backup_places import check_successors, opened, private_files, remove_orphans, verify_files
@@ -27,14 +43,17 @@ from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.encryption import RecipientTexts
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import progress_bar
-from stele.common.object_store import versioning_warning
+from stele.common.object_store import is_denied, versioning_warning
 from stele.encryption import Identities
-from stele.format.times import format_time
+from stele.format.times import datetime_of, format_time
 from stele.format.wording import plural
 
 BASE_COLUMNS = ("base", "node", "size_bytes", "encrypted", "restores_from", "restores_until", "chain")
 
 _NEW_BASE = "stele backup follow --whole"
+
+_ENDED_AFTER = timedelta(hours=1)
+"""An archive counts as ended if a backup is this much newer than its last segment."""
 
 
 def follow(
@@ -108,11 +127,11 @@ def unfollow(*, session: Session = SESSION) -> None:
 
 
 def archive_in(repository: Repository) -> Archive | None:
-    """The destination's archive. Warns if the credentials are only good for its backups."""
+    """The destination's archive. Only warns if that folder is out of reach, because backups need none."""
     try:
         return Archive.find(repository)
     except RepositoryFailed as error:
-        if not isinstance(error.__cause__, PermissionDeniedError):
+        if not (is_denied(error.__cause__) or getattr(error.__cause__, "errno", None) == errno.ELOOP):
             raise
         complain(f"warning: cannot look for an archive: {error}")
         return None
@@ -147,9 +166,9 @@ def list_archive(archive: Archive, output: Output | None) -> None:
     incomplete = archive.bases.incomplete([base.backup for each in chains for base in each.bases])
     rows = []
     for chain in chains:
-        reach = reach_of(archive, chain)
+        reach = reach_of(archive, chain.bases)
         for backup, link in chain.bases:
-            until_us = None if backup.id in incomplete else reach[backup.id]
+            until_us = reach[backup.id].at_us if backup.id in reach.keys() - incomplete else None
             times = [format_time(link.at_us), format_time(until_us)] if until_us else [None, None]
             shown = [backup.id, backup.node, backup.size_bytes, bool(backup.recipients), *times, chain.id]
             rows.append(dict(zip(BASE_COLUMNS, shown, strict=True)))
@@ -197,13 +216,12 @@ def verify_archive(archive: Archive, base_id: str | None) -> None:
 def _faults_of(archive: Archive, chain: Chain) -> Iterator[BackupInvalid]:
     """Read a chain from its first base on, and yield each damaged segment and each gap."""
     index, former = chain.bases[0].backup.applied_index, None
-    until_us = 0
     fetched = archive.fetched(needed_by(archive, chain.bases[0]))
     with closing(fetched), progress_bar(f"Verifying the chain {chain.id}", "segments") as bar:
         for count, (name, future) in enumerate(fetched, start=1):
             if name.after > index:
                 yield BackupInvalid(f"the entries {index + 1} to {name.after} are missing before {name.path}")
-            index, until_us = name.last, max(until_us, name.at_us)
+            index = name.last
             try:
                 segment = future.result()
                 if not segment.is_encrypted:
@@ -215,8 +233,10 @@ def _faults_of(archive: Archive, chain: Chain) -> Iterator[BackupInvalid]:
                     yield BackupInvalid(f"{name.path} belongs to another history than the segment before it")
                 former = segment.head
             bar.update(count)
-    if until_us < chain.bases[-1].link.at_us:
-        yield BackupInvalid(f"the segments of the base {chain.bases[-1].backup.id} are missing")
+    reach = reach_of(archive, chain.bases)
+    for each in chain.bases:
+        if each.backup.id not in reach:
+            yield BackupInvalid(f"the first segments of the base {each.backup.id} are missing")
 
 
 def _contradicts(head: Head, former: Head) -> bool:
@@ -235,13 +255,17 @@ class Pruning:
     chains: list[Chain]
     staying: dict[str, list[Base]]
     abandoned: set[str]
-    has_base: bool
-    """Whether a complete base stays."""
+    complete: list[Chain]
+    """The chains of which a complete base stays."""
 
     is_by_age: bool
 
-    def run(self, *, delete_unreadable: bool) -> None:
-        """Raises RepositoryFailed."""
+    def outlasts(self, backups: list[Backup]) -> bool:
+        """Whether the archive can restore a time after all these backups."""
+        return any(not any(is_after(backup, each) for backup in backups) for each in self.complete)
+
+    def run(self, backups: list[Backup], *, delete_unreadable: bool) -> None:
+        """`backups` are those beside the archive. Raises RepositoryFailed."""
         archive, bases = self.archive, self.archive.bases
         if self.is_by_age or self.abandoned:
             if delete_unreadable:
@@ -255,6 +279,13 @@ class Pruning:
         if starts := [each.bases[0].link.at_us for each in left if each.bases]:
             complain(f"the oldest time that the archive can restore is {format_time(min(starts))}")
         _point_out_choices(left)
+        if left and left[-1].bases:
+            ended = datetime_of(left[-1].until_us) + _ENDED_AFTER
+            if any(time_of(each.id) > ended for each in backups):
+                complain(
+                    f"warning: the archive has ended: {left[-1]}. It stays with its erased contents until "
+                    f"you run stele backup follow, or prune with --abandon {left[-1].bases[-1].backup.id}"
+                )
 
     def _delete(self) -> None:
         archive, bases = self.archive, self.archive.bases
@@ -263,7 +294,7 @@ class Pruning:
         ]
         if leaving and bases.keeps_versions(*leaving):
             complain(f"warning: {versioning_warning(archive.place, 'pruned bases and segments')}")
-        # An interrupted prune must leave a base that can be abandoned again, and no base without segments.
+        # A whole chain loses its bases last, so that an interrupted --abandon can be repeated.
         for chain in self.chains:
             if chain.id not in self.staying:
                 archive.delete(chain.id, archive.names(chain.id))
@@ -275,21 +306,31 @@ class Pruning:
 
 
 def plan_pruning(
-    archive: Archive, since: datetime | None, abandon: tuple[str, ...], cluster: str | None
+    archive: Archive,
+    since: datetime | None,
+    abandon: tuple[str, ...],
+    cluster: str | None,
+    heir: Backup | None,
 ) -> Pruning:
     """Choose what stays: everything from `since` on, or for None all but the abandoned histories.
 
-    Deletes nothing. Raises BackupInvalid if the bases that would stay are damaged, and UsageError.
+    The whole archive can be abandoned only if `heir`, a complete backup that stays, is newer. Deletes
+    nothing. Raises BackupInvalid if the bases that would stay are damaged, and UsageError.
     """
     chains = _chains(archive)
     backups = [base.backup for each in chains for base in each.bases]
     if cluster is not None and not any(cluster in (each.cluster, each.cluster_id) for each in backups):
         since = None  # The archive is another cluster's.
     incomplete = archive.bases.incomplete(backups)
+    for chain in chains if since or abandon else ():
+        incomplete |= {each.backup.id for each in chain.bases} - reach_of(archive, chain.bases).keys()
     ends = history_ends(chains)
     dropped = [each for each in ends if each.bases[-1].backup.id in abandon]
+    abandoned = {each.bases[-1].backup.id for each in dropped}
     if dropped and dropped == ends:
-        raise UsageError("--abandon would delete the archive's newest base: keep one history")
+        if heir is None or not is_after(heir, chains[-1]):
+            raise UsageError("--abandon would delete the cluster's newest data: keep one history")
+        return Pruning(archive, chains, {}, abandoned, [], is_by_age=False)
     kept_ends = [each for each in ends if each not in dropped]
     gone = [
         each
@@ -314,5 +355,5 @@ def plan_pruning(
                     f"nothing was deleted, because no complete base would stay: run {_NEW_BASE} first"
                 )
             check_successors(archive.bases, successors, leaving, _NEW_BASE)
-    abandoned = {each.bases[-1].backup.id for each in dropped}
-    return Pruning(archive, chains, staying, abandoned, any(complete.values()), since is not None)
+    restorable = [each for each in kept if complete.get(each.id)]
+    return Pruning(archive, chains, staying, abandoned, restorable, is_by_age=since is not None)

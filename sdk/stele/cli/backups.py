@@ -384,15 +384,24 @@ def prune(
         backups = _readable_backups(repository, place, required=archive is None)
         pruning = None
         if archive is not None:
-            pruning = plan_pruning(archive, None if keep_days is None else since, abandon, cluster)
+            heir = _staying_newest(repository, backups, abandon)
+            pruning = plan_pruning(archive, None if keep_days is None else since, abandon, cluster, heir)
             abandon = tuple(each for each in abandon if each not in pruning.abandoned)
         if backups or repository.unreadable or abandon:
-            has_base = pruning is not None and pruning.has_base
+            has_base = pruning is not None and pruning.outlasts(backups)
             _prune(repository, backups, count_to_keep, cluster, abandon, delete_unreadable, has_base=has_base)
             if (keep_days is not None or archive) and (left := repository.manifests()):
                 complain(f"the oldest backup that remains is {min(left)}")
         if pruning is not None:
-            pruning.run(delete_unreadable=delete_unreadable)
+            pruning.run(backups, delete_unreadable=delete_unreadable)
+
+
+def _staying_newest(repository: Repository, backups: list[Backup], abandon: tuple[str, ...]) -> Backup | None:
+    """For --abandon: the newest backup, unless it is abandoned too, or has a damaged file."""
+    newest = max(backups, key=lambda each: each.id, default=None)
+    if not abandon or newest is None or newest.id in abandon:
+        return None
+    return None if verify_files(repository, [newest])[0] else newest
 
 
 def _prune(
@@ -405,7 +414,7 @@ def _prune(
     *,
     has_base: bool,
 ) -> None:
-    """Prune the backups outside the archive. `has_base`: the archive keeps a copy of the cluster."""
+    """Prune the backups outside the archive. `has_base`: the archive keeps a newer copy of the cluster."""
     place = repository.place
     if not backups and not repository.unreadable:
         raise UsageError(f"--abandon: no history ends with {abandon[0]!r}: see stele backup list")

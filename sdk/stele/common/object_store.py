@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import obstore
-from obstore.exceptions import BaseError
+from obstore.exceptions import BaseError, PermissionDeniedError
 from obstore.store import AzureStore, GCSStore, ObjectStore, S3Store, from_url
 
 from stele.common.store_settings import check_settings
@@ -136,6 +136,11 @@ def versioning_warning(bucket: str, deleted: str) -> str:
 def is_archived(error: Exception) -> bool:
     """Whether an object cannot be read until it is retrieved from an archive tier."""
     return re.search("InvalidObjectState|BlobArchived|BlobBeingRehydrated", str(error)) is not None
+
+
+def is_denied(error: BaseException | None) -> bool:
+    """Whether the credentials lack a permission. obstore has no type of error for that in a listing."""
+    return isinstance(error, PermissionDeniedError | PermissionError) or "403 Forbidden" in str(error)
 
 
 def is_unsupported(error: Exception) -> bool:

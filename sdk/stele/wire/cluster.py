@@ -182,7 +182,7 @@ class ArchivePosition(Response, frozen=True):
     """What an archiver has stored: the log of `chain` up to the entry `after`, whose hash is `previous`.
 
     `after` is None in a new chain. `at_us` is the time of the last segment, and `cursor` came with it.
-    `base_at_us` is the time of the chain's newest base backup, or 0.
+    `base_at_us` is the time of the chain's newest base backup: 0 without one, and None if that is not known.
     """
 
     chain: str
@@ -190,7 +190,7 @@ class ArchivePosition(Response, frozen=True):
     previous: str = ""
     at_us: Count = 0
     cursor: str = ""
-    base_at_us: Count = 0
+    base_at_us: Count | None = None
 
 
 JobKind = Literal["backup", "checkpoints"]
