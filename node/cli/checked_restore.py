@@ -178,8 +178,10 @@ class CheckedRestore:
             return
         # Signed segments vouch for all blocks, so a cosigner that was down does not stop a restore.
         is_vouched = self.is_kept and self.source.archive is not None
-        journals = StoredJournals(store, self.policies, 0 if is_vouched else report.complete_us or 0)
+        journals = StoredJournals(store, self.policies, report.complete_us or 0, is_vouched=is_vouched)
         report.journals = [journals.check(info, self.show) for info in store.ledgers()]
+        if is_vouched and any(each.note and each.result == "verified" for each in report.journals):
+            report.warnings.append("the policy does not prove all older blocks, so only the log key does")
         report.unapplied_entries = sum(
             1 for _ in payloads_after(store.raft_rows, store.machine.applied_index)
         )

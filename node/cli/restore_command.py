@@ -134,7 +134,10 @@ def restore_node(
             source = _chosen(settings, place, backup, until_us)
             lines = _restored(settings, source, Identities.read(identity), policies, is_confirmed=yes)
         _print(lines)
-        done = recover(settings, reason, lambda: None, reset_log_key=reset_log_key)
+        try:
+            done = recover(settings, reason, lambda: None, reset_log_key=reset_log_key)
+        except (NotRecovered, SigningKeyInvalid) as error:
+            raise NotRecovered(f"{error}. Keep data_dir: the next run then needs no download") from error
     except KeyboardInterrupt as interrupt:
         number = interrupt.number if isinstance(interrupt, Interrupted) else 2
         return fail("interrupted; run the command again", EXIT_BY_SIGNAL + number)

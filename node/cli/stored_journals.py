@@ -75,9 +75,15 @@ def named_ledgers(policies: Sequence[TrustPolicy]) -> set[str]:
 
 
 class StoredJournals:
-    """The journals of a store that was copied at `copied_at_us`, in microseconds since the epoch."""
+    """The journals of a store that was copied at `copied_at_us`, in microseconds since the epoch.
 
-    def __init__(self, store: Store, policies: Sequence[TrustPolicy], copied_at_us: int) -> None:
+    With `is_vouched`, the log key has signed all blocks, so old blocks without a checkpoint only get a note.
+    """
+
+    def __init__(
+        self, store: Store, policies: Sequence[TrustPolicy], copied_at_us: int, *, is_vouched: bool = False
+    ) -> None:
+        self._is_vouched = is_vouched
         self._store = store
         self._settled_at_us = copied_at_us - SIGNING_DELAY_US
         self._required = {SYSTEM_LEDGER, *named_ledgers(policies)}
@@ -103,7 +109,7 @@ class StoredJournals:
             )
         return LedgerCheck(
             ledger=info.name,
-            result="verified" if note is None else "failed",
+            result="verified" if note is None or self._is_vouched else "failed",
             signed_blocks=signed.size,
             unsigned_blocks=info.size - signed.size,
             signed_until=parse_header(self._store.journal(info.name).header(signed.size - 1)).at,
@@ -116,12 +122,13 @@ class StoredJournals:
         A forger can make any ledger look new, so a ledger that a policy names is never excused.
         """
         check = partial(LedgerCheck, ledger=info.name, unsigned_blocks=info.size)
+        excuse: str | None
         if info.importing:
             excuse = "its import is unfinished, and replicas sign it only afterwards"
         elif not self._has_old_seal(info, 0):
             excuse = "it is new, and the replicas had not signed it yet"
         else:
-            excuse = None
+            excuse = refusal if self._is_vouched else None
         if excuse is None or info.name in self._required:
             return check(result="failed", note=f"{refusal}. {_CAUSES}")
         return check(result="unchecked", note=excuse)

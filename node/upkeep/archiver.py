@@ -104,8 +104,8 @@ class Archiver:
             if known is not None and known.destination != destination:
                 raise Problem(
                     "archiver-refused",
-                    "the cluster is archived to another destination, and can have only one. Give that "
-                    "destination, or end its registration first: stele backup unfollow",
+                    "the cluster is archived to another destination, or this one was emptied. It can have "
+                    "only one, so give that destination, or end its registration: stele backup unfollow",
                 )
             if known is None or known.chain == broken:
                 known = ArchiverInfo(

@@ -221,7 +221,7 @@ def test_requests_to_the_bucket_follow_the_writes(site, bucket, monkeypatch):
             follower.catch_up()
         return dict(bucket.requests)
 
-    assert requests_during(lambda: site.put(*"abcdef")).keys() == {"put"}
+    assert requests_during(lambda: site.put(*"abcdef")).keys() <= {"put", "head"}
     eventually(lambda: not requests_during(lambda: None), "an idle cluster causes no request")
     (chain,) = Archive(Repository(BUCKET)).chain_ids()
     bucket.requests.clear()
@@ -355,10 +355,18 @@ def test_a_conflict_that_has_stored_nothing_is_not_taken_for_success(site, bucke
     assert site.restore(place=BUCKET).documents() == ["a", "b"]
 
 
-def test_new_recipients_begin_a_base(site):
+def test_new_recipients_begin_a_base_and_are_not_forgotten_before(site, monkeypatch):
     site.follow().stop()
-    site.follow(recipient=(str(pyrage.x25519.Identity.generate().to_public()),))
-    assert [bool(each.backup.recipients) for each in site.chains()[0].bases] == [False, True]
+    recipient = str(pyrage.x25519.Identity.generate().to_public())
+    with monkeypatch.context() as patches:
+        patches.setattr(follow.Archiver, "_take_base", Mock(side_effect=RepositoryFailed("503")))
+        follower = site.follow(until_base=False, recipient=(recipient,))
+        follower.until_said("cannot take a base")
+        follower.stop()
+    assert "--plain" in site.stele("backup", "follow", site.place).err
+    site.follow(recipient=(recipient,))
+    listed = site.stele("backup", "list", site.place, "--archive", "-o", "json").json
+    assert [each["recipients"] for each in listed] == [[], [recipient]]
 
 
 def test_a_base_restores_its_own_time_although_a_write_overtook_the_request(site, monkeypatch):
@@ -370,3 +378,17 @@ def test_a_base_restores_its_own_time_although_a_write_overtook_the_request(site
     site.put("a")
     site.follow(until_base=False).catch_up()
     assert site.restore("--until", format_time(site.chains()[0].until_us), "--yes").documents() == ["a"]
+
+
+def test_a_destination_that_is_emptied_gets_a_base_and_stays_registered(site, monkeypatch):
+    monkeypatch.setattr(follow, "BASE_CHECK_S", 0.0)
+    follower = site.follow()
+    site.place.rename(site.folder / "deleted")
+    site.place.mkdir()
+    (site.place / "archive/bases").mkdir(parents=True)
+    site.put("a")
+    follower.until_said("stored the base", 2)
+    follower.stop()
+    site.put("b")
+    site.follow(until_base=False).catch_up()
+    assert site.restore().documents() == ["a", "b"]

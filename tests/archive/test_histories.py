@@ -10,6 +10,7 @@ from unittest.mock import Mock, patch
 import pytest
 from obstore.exceptions import GenericError
 
+from node.cli import stored_journals
 from stele.backup import follow
 from stele.backup.archive import SegmentName
 from stele.backup.chains import Base, Chain, history_ends
@@ -47,9 +48,13 @@ def prune_since(site, since_us, *options):
 def test_a_restored_cluster_continues_the_archive(site):
     archive(site, "first")
     site.replace_by(site.restore())
+    old_policy = site.policy.rename(site.folder / "old.policy")
     succeeds(site.stele("policy", "make", "books", "--required", 1, "-o", site.policy))
     archive(site, "second")
     assert site.restore().documents() == ["first", "second"]
+    with patch.object(stored_journals, "SIGNING_DELAY_US", 0):
+        outdated = site.new_node().restore(site.place, "--policy", old_policy)
+    assert (outdated.code, "warning: the policy does not prove" in outdated.text) == (0, True)
     assert "warning" not in succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0)).err
     assert len(site.chains()) == 1
     assert site.restore().documents() == ["first", "second"]

@@ -28,7 +28,7 @@ import obstore
 from obstore.exceptions import AlreadyExistsError, BaseError
 
 from stele.backup.directory import open_folder
-from stele.backup.repository import ORPHANED_AFTER, BackupArchived, BackupInvalid, Repository
+from stele.backup.repository import ORPHANED_AFTER, Backup, BackupArchived, BackupInvalid, Repository
 from stele.backup.segment import (
     BODY_SIZE_BYTES_MAX,
     CHAIN_ID,
@@ -136,22 +136,22 @@ class Archive:
         archive = cls(repository)
         return archive if archive.bases.manifests() or any(map(archive.end, archive.chain_ids())) else None
 
-    def destination_id(self) -> str:
-        """The random id of this destination, which the first call creates."""
+    def destination_id(self, known: str = "") -> str:
+        """The id of this destination. If it has none, it gets the id `known`, or else a random one."""
         store = self._repository.store
         with _failing(self._repository, _ID):
             with suppress(FileNotFoundError):
                 return bytes(obstore.get(store, _ID).bytes()).decode(errors="replace").strip()
             with suppress(AlreadyExistsError):  # Another archiver was faster.
-                self._repository.create(_ID, f"{secrets.token_hex(16)}\n".encode())
+                self._repository.create(_ID, f"{known or secrets.token_hex(16)}\n".encode())
             if self._repository.root:
                 os.sync()
             return bytes(obstore.get(store, _ID).bytes()).decode().strip()
 
     def store(self, served: Served, head: Head, recipients: Recipients) -> None:
         """Store a segment durably. Raises EncryptionError too."""
-        buffer, is_encrypted = io.BytesIO(), bool(recipients and served.body)
-        with encrypting(buffer, recipients if is_encrypted else None) as target:
+        buffer, is_encrypted = io.BytesIO(), bool(recipients)
+        with encrypting(buffer, recipients) as target:
             target.write(zlib.compress(served.body, 1))
         packed, path = buffer.getvalue(), SegmentName.of(head).path
         content = _MAGIC + msgspec.msgpack.encode(_File(served.head, is_encrypted, digest(packed), packed))
@@ -161,6 +161,21 @@ class Archive:
                     file.write(content)
             else:
                 self._repository.create(path, content, is_unique=True)
+
+    def has_base(self, backup: Backup) -> bool:
+        """Whether a base's manifest is still there. Takes one request."""
+        with _failing(self.bases, backup.manifest_path), suppress(FileNotFoundError):
+            obstore.head(self.bases.store, backup.manifest_path)
+            return True
+        return False
+
+    def ends_encrypted(self) -> bool:
+        """Whether the newest chain ends with an intact, encrypted segment."""
+        with suppress(BackupInvalid):
+            return any(
+                self.read(end).is_encrypted for end in filter(None, map(self.end, self.chain_ids()[-1:]))
+            )
+        return False
 
     def chain_ids(self) -> list[str]:
         return list(filter(_is_chain, _listing(self._repository, _LOG)))

@@ -35,6 +35,9 @@ BASE_AFTER_SIZE_BYTES = 1 << 30
 BASE_LOOKUP_S = 3_600.0
 """How often the archiver checks that the destination still has a base, and all segments after it."""
 
+BASE_CHECK_S = 10.0
+"""While there are writes, the archiver checks this often that its base was not deleted."""
+
 _RETRY_S_MIN = 0.25
 _RETRY_S_MAX = 5.0
 _BASE_RETRY_S_MIN = 2.0
@@ -49,13 +52,14 @@ class _Chain:
     """The archiver's progress in one chain. The thread of bases shares it."""
 
     position: ArchivePosition
-    base: ChainLink | None = None
+    base: Base | None = None
     """The newest base from which the chain can be restored up to `position`."""
 
     is_looked_up: bool = False
     """Whether the archiver has looked for such a base."""
 
     stored_s: float = 0.0
+    checked_s: float = 0.0
     size_bytes: int = 0
     """The size of the entries since the last base."""
 
@@ -82,7 +86,8 @@ class Archiver:
         *,
         whole: bool = False,
     ) -> None:
-        self._is_whole_due = whole
+        self._is_whole_due = self._is_base_wanted = whole
+        self._destination = ""
         self._client = client
         self._archive = archive
         self._recipients = recipients
@@ -135,7 +140,7 @@ class Archiver:
     def _joined(self, former: _Chain | None = None, why: str = "") -> _Chain:
         """Register, and find the end of the registered chain in the destination."""
         self._check_place()
-        destination = self._archive.destination_id()
+        self._destination = destination = self._archive.destination_id(self._destination)
         chain_id = self._client.register_archiver(destination).chain
         end = self._archive.end(chain_id)
         # Another archiver may have bridged the gap.
@@ -161,7 +166,7 @@ class Archiver:
         asked = msgspec.structs.replace(
             position,
             cursor="" if wanted else position.cursor,
-            base_at_us=(chain.base.at_us if chain.base else 0) if chain.is_looked_up else None,
+            base_at_us=(chain.base.link.at_us if chain.base else 0) if chain.is_looked_up else None,
         )
         served, head = _opened(self._client.archive_segment(asked), asked)
         now_s = time.monotonic()
@@ -173,6 +178,10 @@ class Archiver:
         if wanted and head.has_all_journals:
             chain.wanted = None
             wanted.set_result(head)
+        if served.body and (base := chain.base) and now_s - chain.checked_s >= BASE_CHECK_S:
+            chain.checked_s = now_s
+            if not self._archive.has_base(base.backup) and chain.base is base:
+                chain.base = None
         return head.is_current
 
     def _keep_base(self, chain: _Chain, stopped: threading.Event) -> None:
@@ -181,10 +190,12 @@ class Archiver:
         while (position := chain.position).chain and not stopped.is_set():
             try:
                 known, chain.base = chain.base, self._newest_base(position)
+                if chain.base and not chain.is_looked_up:
+                    self._is_base_wanted |= chain.base.backup.recipients != self._recipients.names
                 chain.is_looked_up = True
-                if known and chain.base != known:  # Another archiver has taken it.
+                if known and chain.base and chain.base.link != known.link:  # Another archiver has taken it.
                     chain.size_bytes = 0
-                if self._is_whole_due or _is_base_due(chain):
+                if self._is_base_wanted or _is_base_due(chain):
                     self._take_base(chain, stopped)
             except _FAILURES as error:
                 self._report(f"warning: cannot take a base backup; retrying in {pause_s:.0f} s: {error}")
@@ -195,6 +206,7 @@ class Archiver:
 
     def _take_base(self, chain: _Chain, stopped: threading.Event) -> None:
         size_bytes = chain.size_bytes
+        self._archive.destination_id(self._destination)  # The bucket may have been emptied.
         backup = self._copy_base(self._is_whole_due)
         # The signed roots of a later segment are what proves the base's newest blocks.
         chain.wanted = wanted = Future[Head]()
@@ -202,12 +214,12 @@ class Archiver:
             if stopped.wait(_RETRY_S_MIN) or not chain.position.chain:
                 return
         head = wanted.result()
-        continues = chain.base.continues if chain.base else self._continued(head)
+        continues = chain.base.link.continues if chain.base else self._continued(head)
         link = ChainLink(head.chain, head.at_us, continues)
         backup = self._archive.bases.complete(msgspec.structs.replace(backup, link=link))
-        chain.base = link
+        chain.base = Base(backup, link)
         chain.size_bytes -= size_bytes
-        self._is_whole_due = False
+        self._is_whole_due = self._is_base_wanted = False
         self._report(f"stored the base {backup.id}, which restores from {format_time(head.at_us)} on")
 
     def _continued(self, head: Head) -> dict[str, int]:
@@ -229,25 +241,23 @@ class Archiver:
                     found[each.id] = head.at_us
         return found
 
-    def _newest_base(self, position: ArchivePosition) -> ChainLink | None:
-        """The chain's newest base with the present recipients, if its segments reach `position`."""
+    def _newest_base(self, position: ArchivePosition) -> Base | None:
+        """The chain's newest base, if its segments reach `position`."""
         bases = self._archive.bases
         for manifest in reversed(bases.manifests().values()):
             if manifest.id not in self._outlines:
                 self._outlines[manifest.id] = bases.outline(manifest)
             backup = self._outlines[manifest.id]
-            if not (backup and backup.link and backup.link.chain == position.chain):
-                continue
-            if backup.recipients == self._recipients.names:
-                reached = reach_of(self._archive, [Base(backup, backup.link)]).get(backup.id)
-                return backup.link if reached and reached.last >= (position.after or 0) else None
+            if backup and backup.link and backup.link.chain == position.chain:
+                reached = reach_of(self._archive, [base := Base(backup, backup.link)]).get(backup.id)
+                return base if reached and reached.last >= (position.after or 0) else None
         return None
 
 
 def _is_base_due(chain: _Chain) -> bool:
     if chain.base is None or chain.size_bytes >= BASE_AFTER_SIZE_BYTES:
         return True
-    return abs(chain.position.at_us - chain.base.at_us) >= BASE_INTERVAL_S * 1_000_000
+    return abs(chain.position.at_us - chain.base.link.at_us) >= BASE_INTERVAL_S * 1_000_000
 
 
 def _advanced(position: ArchivePosition, head: Head, cursor: str) -> ArchivePosition:

@@ -37,7 +37,7 @@ from stele.backup.repository import (
     time_of,
 )
 from stele.backup.segment import Head
-from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, recipients_of
+from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, readable_refusal, recipients_of
 from stele.cli.backup_places import check_successors, opened, private_files, remove_orphans, verify_files
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.encryption import RecipientTexts
@@ -94,9 +94,12 @@ def follow(
 
         def check() -> None:
             cluster = describe_cluster(session)
-            for each in (repository, Archive(repository).bases):
-                earlier = cluster.earlier_backups(each)
-                check_place(place, earlier, cluster, is_confirmed=bool(recipients) or plain)
+            earlier = [cluster.earlier_backups(each) for each in (repository, Archive(repository).bases)]
+            check_place(place, [backup for each in earlier for backup in each.backups], cluster)
+            if not (recipients or plain) and (
+                any(each.has_encrypted for each in earlier) or archive.ends_encrypted()
+            ):
+                raise readable_refusal(place)
 
         def copy_base(is_whole: bool) -> Backup:
             cluster = describe_cluster(session)
@@ -171,7 +174,7 @@ def list_archive(archive: Archive, output: Output | None) -> None:
             until_us = reach[backup.id].at_us if backup.id in reach.keys() - incomplete else None
             times = [format_time(link.at_us), format_time(until_us)] if until_us else [None, None]
             shown = [backup.id, backup.node, backup.size_bytes, bool(backup.recipients), *times, chain.id]
-            rows.append(dict(zip(BASE_COLUMNS, shown, strict=True)))
+            rows.append(dict(zip(BASE_COLUMNS, shown, strict=True)) | {"recipients": list(backup.recipients)})
             if until_us != chain.until_us:
                 complain(f"warning: the base {backup.id} lacks a file or a segment: run stele backup verify")
     if output is not None:

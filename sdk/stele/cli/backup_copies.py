@@ -50,22 +50,22 @@ def describe_cluster(connection: Connection) -> Cluster:
     return Cluster(asyncio.run(with_reachable_addresses(connection, status)), status.members, *history)
 
 
-def check_place(place: str, earlier: EarlierBackups, cluster: Cluster, *, is_confirmed: bool) -> None:
-    """Refuse another cluster's destination, and a readable copy beside encrypted backups.
-
-    `is_confirmed`: the user gave recipients, or --plain. Raises RepositoryFailed and UsageError.
-    """
+def check_place(place: str, backups: list[Backup], cluster: Cluster) -> None:
+    """Raise RepositoryFailed if the destination has backups of another cluster."""
     own = Origin(cluster.status.cluster, cluster.id)
-    if others := [str(each) for each in by_origin(earlier.backups) if not each.may_be(own)]:
+    if others := [str(each) for each in by_origin(backups) if not each.may_be(own)]:
         raise RepositoryFailed(
             f"{place} holds backups of another cluster, {', '.join(others)}, and this is {own}: give each "
             "cluster a place of its own, such as another folder"
         )
-    if not is_confirmed and earlier.has_encrypted:
-        raise UsageError(
-            f"{place} holds encrypted backups, and this one would be readable: give --recipient, set "
-            f"{_RECIPIENTS_VARIABLE}, or confirm with --plain"
-        )
+
+
+def readable_refusal(place: str) -> UsageError:
+    """The error for a copy without encryption beside encrypted ones."""
+    return UsageError(
+        f"{place} holds encrypted backups, and this one would be readable: give --recipient, set "
+        f"{_RECIPIENTS_VARIABLE}, or confirm with --plain"
+    )
 
 
 @dataclass

@@ -34,7 +34,7 @@ from stele.cli.archives import (
     unfollow,
     verify_archive,
 )
-from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, recipients_of
+from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, readable_refusal, recipients_of
 from stele.cli.backup_places import (
     bytes_of,
     check_successors,
@@ -108,7 +108,9 @@ def create(
     with private_files(), opened(place, create=True) as repository:
         earlier = cluster.earlier_backups(repository)
         backups = earlier.backups
-        check_place(place, earlier, cluster, is_confirmed=bool(recipients) or plain)
+        check_place(place, backups, cluster)
+        if not (recipients or plain) and earlier.has_encrypted:
+            raise readable_refusal(place)
         copier = NodeCopier(session, repository, recipients, reuse_days)
         backup, member, copied_size_bytes = copier.copy(cluster, earlier, node, whole=whole)
         backup = repository.complete(backup)
