@@ -109,6 +109,8 @@ async def _fill(peer: Archived, documents: int, report: Callable[[str], None]) -
     await bulk.load(peer.leader, path, streams=1, documents=documents, source=document)
     peak_bytes = processes.memory_bytes(peer.pids()[-1])[1]
     report(f"\nThe archiver's peak memory in a load of {documents:,} documents: {peak_bytes / 1e6:.0f} MB")
+    share = processes.processor_s(peer.pids()[-1]) / throughput.peer_cpu_s(peer)
+    report(f"Its share of the processor time of all four processes: {share:.1%}")
     await throughput.rest([peer])
     await peer.follow("--whole")
     done, puts = Measurement(), peer.puts()
