@@ -55,7 +55,7 @@ def test_only_new_progress_extends_only_the_default_wait(wait, work):
 def wait_for_erasure(steps):
     def erasure(step):
         replica = ErasureReplica("n0", complete=step is None, waiting_for=step)
-        return SimpleNamespace(complete=replica.complete, replicas=[replica])
+        return SimpleNamespace(complete=replica.complete, replicas=[replica], archived=None)
 
     return wait_for_replicas(Mock(erasure=Mock(side_effect=map(erasure, steps))), 1, None, "late")
 
