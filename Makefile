@@ -39,7 +39,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 CHECKS := check-lint check-types check-types-macos check-types-windows check-imports check-typescript-if-possible
 .PHONY: help setup run test-quick test test-system test-faults test-extended test-slow test-repeat
-.PHONY: simulate chaos soak
+.PHONY: programs simulate chaos soak
 .PHONY: check $(CHECKS) check-typescript docs format bench lock clean
 
 help:  ## show this list
@@ -92,7 +92,10 @@ test-system: $(STAMP)  ## test clusters, upgrades, integrations, the console and
 test-faults: $(STAMP)  ## test serializability, bad disks, restarts, and a minute of chaos
 	$(PYTEST) --suite faults
 
-test-extended: $(STAMP)  ## test the image, all proxies and drivers, old releases, and further faults
+programs: $(STAMP)  ## build the outside programs of the extended suite, and etcd; needs Go 1.26, Java 17 and Maven
+	$(BIN)/python -m tests.outside.programs
+
+test-extended: $(STAMP)  ## test the image, outside programs, all proxies and drivers, old releases, further faults
 	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(PYTEST) $(PARALLEL) --suite extended
 	$(PYTEST) --suite extended-faults
 
