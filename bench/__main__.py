@@ -123,7 +123,7 @@ def sustained_command(
     only: str | None = None,
     data: Path | None = None,
 ) -> None:
-    """Measure sustained gets, puts and bulk load on a full ledger, beside etcd. Takes half an hour.
+    """Measure gets, puts, loads, memory, disk and restarts on a full ledger, beside etcd. Takes half an hour.
 
     Parameters
     ----------
@@ -133,8 +133,8 @@ def sustained_command(
     only: measure only this one, stele or etcd
     data: folder for the clusters' data; by default a temporary one under var/
     """
-    if only is None and not etcd.installed():
-        raise BenchmarkError("etcd is not on the PATH; install it (Debian: etcd-server), or use --only stele")
+    if only is None and etcd.program() is None:
+        raise BenchmarkError(f"etcd is missing; build it with `{etcd.HOW_TO_BUILD}`, or use --only stele")
     _with_clusters(lambda peers, _: sustained.run(peers, documents, seconds, rounds, _show), data, only)
 
 
@@ -803,8 +803,8 @@ def _with_clusters(
     folder = data or Path(tempfile.mkdtemp(prefix="bench-", dir="var"))
     stele = partial(Stele, nodes=nodes, insecure=insecure, seals=seals)
     kinds: dict[str, Callable[[Path], Peer]] = {"stele": stele}
-    if etcd.installed():
-        kinds["etcd"] = etcd.Etcd
+    if program := etcd.program():
+        kinds["etcd"] = partial(etcd.Etcd, program)
     if only is not None:
         if only not in kinds:
             raise BenchmarkError(f"unknown peer {only}; installed: {', '.join(kinds)}")

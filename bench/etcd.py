@@ -1,7 +1,7 @@
-"""etcd 3.4 with three members on the loopback, over its JSON gateway.
+"""etcd with three members on the loopback, over its JSON gateway.
 
 The gateway requires keys and values in base64:
-https://etcd.io/docs/v3.4/dev-guide/api_grpc_gateway/
+https://etcd.io/docs/v3.6/dev-guide/api_grpc_gateway/
 """
 
 import asyncio
@@ -21,11 +21,14 @@ from bench.documents import DOCUMENT_BYTES, key
 from bench.peer import Load
 
 MEMBERS = 3
+HOW_TO_BUILD = "python -m tests.outside.programs etcd"
+_BUILT = Path(__file__).resolve().parents[1] / "var" / "programs" / "etcd"
 _VALUE = b64encode(DOCUMENT_BYTES)
 
 
-def installed() -> bool:
-    return shutil.which("etcd") is not None
+def program() -> str | None:
+    """The release that `HOW_TO_BUILD` has built, or else the one on the PATH."""
+    return shutil.which("etcd", path=_BUILT) or shutil.which("etcd")
 
 
 class Etcd:
@@ -34,11 +37,11 @@ class Etcd:
         Load("transactions of 128 puts", streams) for streams in limits.BULK_STREAMS
     )
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, program: str, folder: Path) -> None:
+        self._program, self._folder = program, folder
         self._port = processes.free_ports(*range(2 * MEMBERS))
         self._members: list[subprocess.Popen[bytes]] = []
-        told = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True)
+        told = subprocess.run([program, "--version"], capture_output=True, text=True, check=True)
         self.version = told.stdout.splitlines()[0].removeprefix("etcd Version: ")
         self.command = f"three times: etcd --quota-backend-bytes {limits.ETCD_QUOTA_BYTES} …, JSON gateway"
 
@@ -48,24 +51,26 @@ class Etcd:
     def _peer_url(self, number: int) -> str:
         return f"http://127.0.0.1:{self._port + MEMBERS + number}"
 
+    def _launch(self, number: int) -> subprocess.Popen[bytes]:
+        client_url = f"http://127.0.0.1:{self._client_port(number)}"
+        options = {
+            "name": f"m{number}",
+            "data-dir": str(self.data_folders()[number]),
+            "listen-client-urls": client_url,
+            "advertise-client-urls": client_url,
+            "listen-peer-urls": self._peer_url(number),
+            "initial-advertise-peer-urls": self._peer_url(number),
+            "initial-cluster": ",".join(f"m{each}={self._peer_url(each)}" for each in range(MEMBERS)),
+            "initial-cluster-state": "new",
+            "log-level": "error",
+            "quota-backend-bytes": str(limits.ETCD_QUOTA_BYTES),
+        }
+        command = [self._program, *(f"--{name}={value}" for name, value in options.items())]
+        return processes.start(command, self._folder / f"m{number}.log")
+
     async def start(self) -> None:
-        members = ",".join(f"m{number}={self._peer_url(number)}" for number in range(MEMBERS))
         for number in range(MEMBERS):
-            client_url = f"http://127.0.0.1:{self._client_port(number)}"
-            options = {
-                "name": f"m{number}",
-                "data-dir": str(self._folder / f"m{number}"),
-                "listen-client-urls": client_url,
-                "advertise-client-urls": client_url,
-                "listen-peer-urls": self._peer_url(number),
-                "initial-advertise-peer-urls": self._peer_url(number),
-                "initial-cluster": members,
-                "initial-cluster-state": "new",
-                "log-level": "error",
-                "quota-backend-bytes": str(limits.ETCD_QUOTA_BYTES),
-            }
-            command = ["etcd", *(f"--{name}={value}" for name, value in options.items())]
-            self._members.append(processes.start(command, self._folder / f"m{number}.log"))
+            self._members.append(self._launch(number))
         deadline_s = time.monotonic() + limits.START_TIMEOUT_S
         while time.monotonic() < deadline_s:
             try:
@@ -81,7 +86,10 @@ class Etcd:
     async def leader(self) -> Address:
         for number in range(MEMBERS):
             address = Address("127.0.0.1", self._client_port(number))
-            status, body = await ask(address, request("POST", "/v3/maintenance/status", b"{}"))
+            try:
+                status, body = await ask(address, request("POST", "/v3/maintenance/status", b"{}"))
+            except ConnectionRefusedError:  # The member is starting.
+                continue
             told: dict[str, Any] = json.loads(body) if status == 200 else {}
             if told and told.get("leader", "0") == told["header"]["member_id"]:
                 return address
@@ -89,6 +97,22 @@ class Etcd:
 
     def pids(self) -> Sequence[int]:
         return [member.pid for member in self._members]
+
+    def data_folders(self) -> Sequence[Path]:
+        return [self._folder / f"m{number}" for number in range(MEMBERS)]
+
+    async def restart_follower(self) -> Address:
+        leader = await self.leader()
+        number = max(each for each in range(MEMBERS) if self._client_port(each) != leader.port)
+        self._members[number].kill()
+        self._members[number].wait()
+        self._members[number] = self._launch(number)
+        return Address(leader.host, self._client_port(number))
+
+    async def has_applied(self, member: Address, number: int) -> bool:
+        asked = b'{"key":"%b","serializable":true}' % encoded_key(number)
+        status, body = await ask(member, request("POST", "/v3/kv/range", asked))
+        return status == 200 and _VALUE in body
 
     def puts(self) -> Sequence[bytes]:
         return [self.put(number) for number in range(limits.KEYS)]

@@ -42,6 +42,8 @@ SUSTAINED_SPARE_S: Final = 315.0
 """For the first load and all pauses between rounds. After a slow load, the pauses are shorter."""
 SUSTAINED_OTHERS_CORES_MAX: Final = 0.1
 """If the peer that is not being measured uses more, the report says so."""
+FOOTPRINT_REST_S: Final = 30.0
+FOOTPRINT_RESTART_TIMEOUT_S: Final = 900.0
 
 APPLICATION_DOCUMENTS: Final = 1_000_000
 APPLICATION_SECONDS: Final = 15.0

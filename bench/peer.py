@@ -1,6 +1,7 @@
 """The interface of a database that can be measured."""
 
 from collections.abc import Sequence
+from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from bench.bulk import Loaded
@@ -41,6 +42,18 @@ class Peer(Running, Protocol):
 
     async def leader(self) -> Address:
         """The HTTP address of the current leader."""
+        ...
+
+    def data_folders(self) -> Sequence[Path]:
+        """The data directory of each node."""
+        ...
+
+    async def restart_follower(self) -> Address:
+        """Kill a follower and have it start again, without waiting for that. Returns its HTTP address."""
+        ...
+
+    async def has_applied(self, member: Address, number: int) -> bool:
+        """Whether the node has this document in its own store. Raises OSError while it does not listen."""
         ...
 
     def puts(self) -> Sequence[bytes]:

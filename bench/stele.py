@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+import os
+import signal
 import subprocess
 import sys
 import time
@@ -103,10 +105,25 @@ class Stele:
 
     async def follower(self) -> tuple[str, int]:
         """Id and process id of a follower, to which clients are not sent."""
-        leader = await self.leader()
-        nodes = self._ready()["nodes"]
-        chosen = next(each for each in reversed(nodes) if address_of(each["http"]) != leader)
+        chosen = await self._follower()
         return chosen["id"], chosen["pid"]
+
+    async def _follower(self) -> dict[str, Any]:
+        leader = await self.leader()
+        return next(each for each in reversed(self._ready()["nodes"]) if address_of(each["http"]) != leader)
+
+    async def restart_follower(self) -> Address:
+        """The demo starts the node again after a fifth of a second."""
+        chosen = await self._follower()
+        os.kill(chosen["pid"], signal.SIGKILL)
+        return address_of(chosen["http"])
+
+    async def has_applied(self, member: Address, number: int) -> bool:
+        status, _ = await ask(member, request("GET", f"{TABLE}/documents/{key(number)}?consistency=snapshot"))
+        return status == 200
+
+    def data_folders(self) -> Sequence[Path]:
+        return [self.folder / "data" / node["id"] for node in self._ready()["nodes"]]
 
     async def leader_pid(self) -> int:
         leader = await self.leader()

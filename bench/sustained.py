@@ -1,4 +1,15 @@
-"""Measures sustained gets, puts and bulk loads on peers that already hold many documents."""
+"""Measures sustained gets, puts and bulk loads on peers that already hold many documents.
+
+The documents have different keys and the same content. All cases run on that data, in the order of the table.
+Each connection goes to the leader, and sends its next request when the previous response has arrived. The
+bulk load has ascending keys. Stele gets a batch as one bulk request, and etcd as 20 transactions of 128 puts.
+
+The p99 covers the successful requests of all rounds. The column `refused` counts error responses and broken
+connections, which do not add to the rates.
+
+Both systems keep running. Before each round, the benchmark waits a limited time for background work to end.
+If the waiting system still uses more than a tenth of a core, a note below the table says so.
+"""
 
 import asyncio
 import random
@@ -8,7 +19,7 @@ from itertools import count, takewhile
 from time import monotonic
 from typing import Literal, NamedTuple
 
-from bench import limits, throughput
+from bench import footprint, limits, throughput
 from bench.connection import BenchmarkError, Measurement, keep_busy
 from bench.peer import Peer
 
@@ -59,7 +70,10 @@ async def run(
     new_keys = {peer: count(documents, limits.SUSTAINED_BATCH_DOCUMENTS) for peer in peers}
     notes: list[str] = []
     report("\n" + _head([peer.name for peer in peers]))
+    footprints: list[str] = []
     for case in cases:
+        if case is cases[-1]:
+            footprints = await footprint.table(peers, rounds, lambda peer: _write_new(peer, new_keys[peer]))
         results = {peer: Result() for peer in peers}
         for peer in throughput.in_turns(peers, rounds):
             turn_began_s = monotonic()
@@ -75,7 +89,9 @@ async def run(
         report(line(case, list(results.values())))
         for peer, result in results.items():
             notes += _notes(f"{peer.name}, {case.name} ({case.connections})", result)
-    report("\n".join(["", *notes, f"The run took {(monotonic() - began_s) / 60:.1f} minutes."]))
+    report(
+        "\n".join(["", *footprints, "", *notes, f"The run took {(monotonic() - began_s) / 60:.1f} minutes."])
+    )
 
 
 async def _fill(peer: Peer, documents: int, report: Callable[[str], None]) -> None:
@@ -85,6 +101,12 @@ async def _fill(peer: Peer, documents: int, report: Callable[[str], None]) -> No
     loaded = await load(peer, batches)
     await peer.check_document(documents - 1)
     report(f"{peer.name}: {documents:,} documents after {loaded.elapsed_s:.0f} s, {loaded.refused} refusals")
+
+
+async def _write_new(peer: Peer, new_keys: Iterator[int]) -> int:
+    number = next(new_keys)
+    await load(peer, iter([range(number, number + 1)]))
+    return number
 
 
 async def _turn(peer: Peer, case: Case, documents: int, new_keys: Iterator[int], into: Result) -> None:

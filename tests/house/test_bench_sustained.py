@@ -2,10 +2,11 @@
 
 import asyncio
 from array import array
+from unittest.mock import AsyncMock
 
 import pytest
 
-from bench import limits, sustained
+from bench import footprint, limits, sustained
 from bench.connection import Address, BenchmarkError, Measurement
 
 
@@ -59,6 +60,7 @@ async def test_a_run_reads_all_documents_and_outlasts_refusals(monkeypatch: pyte
 
     monkeypatch.setattr(sustained, "monotonic", clock)
     monkeypatch.setattr(sustained, "keep_busy", breaks_once)
+    monkeypatch.setattr(footprint, "table", AsyncMock(return_value=[]))
     monkeypatch.setattr(limits, "REST_S", 0)
     monkeypatch.setattr(limits, "BULK_RESUME_PAUSE_S", 0)
     monkeypatch.setattr(limits, "SUSTAINED_BATCH_DOCUMENTS", 8)
