@@ -66,7 +66,6 @@ nav:
           - operate/configure.md
           - operate/access.md
           - operate/tls.md
-          - operate/sizing.md
           - operate/read-log.md
       - Run a cluster:
           - operate/monitor.md
@@ -151,5 +150,4 @@ nav:
       - internals/consensus.md
       - internals/storage.md
       - internals/testing.md
-      - internals/soak.md
       - internals/decisions.md

@@ -19,5 +19,6 @@ step. It exits with 1 unless all of these conditions hold:
 
 The page lists the failures, and has charts of latency, memory, descriptors and disk. It also says whether
 each resource levels off, which does not affect the exit code. After a failure, the stores and logs stay in
-`var/soak-*`. The nightly workflow keeps the page as the artifact `soak`.
+`var/soak-*`. The nightly workflow keeps the page as the artifact `soak`. The run also prints a summary, which
+replaces the section "Soak test" of docs/concepts/performance.md at a release.
 """

@@ -1,4 +1,4 @@
-"""Writes the result of a soak as a page of the manual, with its charts beside it."""
+"""Writes the result of a soak as a page with charts, and as a section of the manual."""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
@@ -20,20 +20,63 @@ _RESOURCES: dict[str, tuple[str, Callable[[Usage], float]]] = {
 }
 
 
-def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Operation]) -> None:
-    """`notes` describe the machine and the commit."""
-    options = f"--documents {plan.documents} --minutes {plan.minutes:g} --rate-per-s {plan.rate_per_s:g}"
+def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Operation]) -> str:
+    """Write the page, and return the section for docs/concepts/performance.md.
+
+    `notes` describe the machine and the commit.
+    """
     failures = Counter(" ".join(str(each).replace("`", "'").split()) for each in record.failures)
     gaps = list(gaps_s(history, record))
-    slowest_s = max((each.completed_ns - each.invoked_ns for each in history), default=0) / 1e9
+    summary = _summary(plan, notes, record, history, max(length_s for _, length_s in gaps))
     lines = [
         "# Soak test\n",
+        *summary,
+        "\n## Failures\n",
+        "Each line names a broken promise, and what happened.\n" if failures else "None.",
+        *(f"- `{what}`" + (f" ({times:,} times)" if times > 1 else "") for what, times in failures.items()),
+        "\n## Events\n",
+        "| minute | event | seconds | longest pause, s | result |\n|--:|:--|--:|--:|:--|",
+    ]
+    longest: dict[str, tuple[float, float]] = {}
+    for name, began_s, ended_s, result in record.events:
+        pause_s = max(length_s for at_s, length_s in gaps if began_s - length_s <= at_s <= ended_s)
+        lines.append(f"| {began_s / 60:.1f} | {name} | {ended_s - began_s:.1f} | {pause_s:.2f} | {result} |")
+        earlier_s, earlier_pause_s = longest.get(name, (0.0, 0.0))
+        longest[name] = max(earlier_s, ended_s - began_s), max(earlier_pause_s, pause_s)
+    lines += ["\n## Growth\n", *growth(record.usage), "\n## Charts"]
+    links = []
+    for name, drawing in _charts(record, history):
+        file = plan.output.with_name(f"{plan.output.stem}-{name}.svg")
+        write_whole(file, drawing.encode())
+        lines.append(f"\n![A chart of {name} during the run]({file.name})")
+        links.append(f"[{name}](../images/{file.name})")
+    write_whole(plan.output, "\n".join([*lines, ""]).encode())
+    section = [
+        "## Soak test\n",
+        *summary,
+        "\n| event | longest time, s | longest pause, s |\n|:--|--:|--:|",
+        *(f"| {name} | {took_s:.1f} | {pause_s:.2f} |" for name, (took_s, pause_s) in longest.items()),
+        "",
+        *growth(record.usage),
+        f"\nThe run has charts of {', '.join(links[:-1])} and {links[-1]}.",
+    ]
+    return "\n".join(section)
+
+
+def _summary(
+    plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Operation], pause_s: float
+) -> list[str]:
+    options = f"--documents {plan.documents} --minutes {plan.minutes:g} --rate-per-s {plan.rate_per_s:g}"
+    slowest_s = max((each.completed_ns - each.invoked_ns for each in history), default=0) / 1e9
+    return [
         f"Three nodes with {plan.documents:,} documents ran under a steady load",
         f"for {record.elapsed_s / 60:.1f} minutes.",
-        f"**The run {'failed' if failures else 'passed'}.**",
+        "**The run failed.**"
+        if record.failures
+        else "**The run passed.** The journal verified, and has each acknowledged write once.",
         f"The nodes acknowledged {sum(each.outcome == 'ok' for each in history):,} of {len(history):,} puts,",
         f"and a client verified {record.verified_reads:,} reads under a trust policy.",
-        f"The longest pause of writes was {max(length_s for _, length_s in gaps):.1f} seconds,",
+        f"The longest pause of writes was {pause_s:.1f} seconds,",
         f"and the slowest put took {slowest_s:.1f} seconds.",
         "In the end, all nodes and the archiver were killed under load."
         if record.lost_s is not None
@@ -44,23 +87,7 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
         "Nodes and clients shared one machine, without TLS or access control.\n",
         *(f"- {each}" for each in notes),
         f'- Command: `make soak SOAK="{options} --previous {plan.previous}"`',
-        "\n## Failures\n",
-        "Each line names a broken promise, and what happened.\n"
-        if failures
-        else "None. The journal verified, and has each acknowledged write once.",
-        *(f"- `{what}`" + (f" ({times:,} times)" if times > 1 else "") for what, times in failures.items()),
-        "\n## Events\n",
-        "| minute | event | seconds | longest pause, s | result |\n|--:|:--|--:|--:|:--|",
     ]
-    for name, began_s, ended_s, result in record.events:
-        pause_s = max(length_s for at_s, length_s in gaps if began_s - length_s <= at_s <= ended_s)
-        lines.append(f"| {began_s / 60:.1f} | {name} | {ended_s - began_s:.1f} | {pause_s:.2f} | {result} |")
-    lines += ["\n## Growth\n", *growth(record.usage), "\n## Charts"]
-    for name, drawing in _charts(record, history):
-        file = plan.output.with_name(f"{plan.output.stem}-{name}.svg")
-        write_whole(file, drawing.encode())
-        lines.append(f"\n![A chart of {name} during the run]({file.name})")
-    write_whole(plan.output, "\n".join([*lines, ""]).encode())
 
 
 def growth(usage: Sequence[Usage]) -> Iterator[str]:
@@ -76,7 +103,7 @@ def growth(usage: Sequence[Usage]) -> Iterator[str]:
     yield f"Node {life[0].process.node} ran for {minutes:.1f} minutes without a restart."
     yield "The table compares its medians in two quarters of that time."
     yield "Each put adds a document, so the data directory and its table files grow with the ledger."
-    yield "Descriptors follow [those files and the clients' connections](../operate/sizing.md#open-files)."
+    yield "Descriptors follow those files and the clients' connections."
     yield "The connections move with the leadership."
     yield f"A resource levels off if it grew by at most {limits.SOAK_LEVEL_GROWTH_MAX:.0%}.\n"
     yield "| resource | second quarter | last quarter | levels off |\n|:--|--:|--:|:--|"

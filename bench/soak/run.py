@@ -75,7 +75,7 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
         *judge.check_service(ended, record),
         *judge.check_resources(record),
     ]
-    page.write(plan, notes, record, ended)
+    report(f"\n{page.write(plan, notes, record, ended)}\n")
     if record.failures:
         raise BenchmarkError(f"the soak has failed: see {plan.output}, and the logs in {stores}")
     shutil.rmtree(folder)

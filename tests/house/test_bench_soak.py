@@ -12,7 +12,7 @@ from bench.documents import key
 from bench.large_ledger.nodes import Code
 from bench.maintenance.cluster import loaded_document
 from bench.soak import judge, page, run, steps
-from bench.soak.record import Plan, Record, Usage
+from bench.soak.record import Event, Plan, Record, Usage
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Revision
 from chaos.checkers.leaks import Sample
@@ -132,8 +132,16 @@ def imitated(folder, *nodes):
 @pytest.mark.parametrize(("failures", "verdict"), [([], "passed"), ([Anomaly("a", "b")], "failed")])
 def test_the_page_states_the_verdict(tmp_path, failures, verdict):
     plan = tiny(tmp_path)
-    page.write(plan, [], Record(failures=failures), [])
+    section = page.write(plan, [], Record(failures=failures), [])
     assert f"The run {verdict}." in plan.output.read_text()
+    assert f"The run {verdict}." in section
+
+
+def test_the_section_for_the_manual_has_the_longest_of_each_event(tmp_path):
+    events = [Event("backup", 1.2, 3.5, "verified"), Event("backup", 4.2, 5.2, "verified")]
+    history = [put(each) for each in (1, 2, 3, 4, 8, 9)]
+    section = page.write(tiny(tmp_path), [], Record(began_ns=0, elapsed_s=10, events=events), history)
+    assert [each for each in section.splitlines() if "backup" in each] == ["| backup | 2.3 | 4.00 |"]
 
 
 @pytest.mark.parametrize(("step", "name"), [(steps.upgrade, "new"), (steps.rollback, "old")])
