@@ -36,6 +36,8 @@ COMMAND = ".venv/bin/python -m docs.generate update"
 MARKER = f"<!-- The rest of this page is generated. Edit the code, and run `{COMMAND}`. -->"
 SETTINGS = {each.name for each in dataclasses.fields(Config)}
 SHARED_USES_MIN = 3
+# A command links to an earlier command's description of an argument only if that is this long.
+LINKED_WORDS_MIN = 12
 # A route names a group only if it can return every error of the group.
 ERROR_GROUPS = {
     "general": (
@@ -43,7 +45,7 @@ ERROR_GROUPS = {
         "not-a-member"
     ),
     "access": "unauthenticated forbidden rate-limited log-key-missing provider-unreachable",
-    "ledger": "invalid-name ledger-unknown ledger-replaced",
+    "ledger": "invalid-name ledger-unknown ledger-replaced read-log-failed",
     "table": "table-unknown table-dropped",
     "header": "invalid-header bad-precondition",
     "body": "unsupported-encoding invalid-utf8 incomplete-body body-too-large",
@@ -52,7 +54,31 @@ ERROR_GROUPS = {
         "clock-off disk-space-short quota-exceeded upgrade-incomplete outcome-unknown shutting-down "
         "client-gone"
     ),
+    "state": "ledger-importing ledger-read-only",
+    "rules": "write-once unique-violation approval-required constraint-violation index-value-too-large",
+    "idempotency": "idempotency-key-reused idempotency-key-expired",
+    "proof": "cosigners-unknown not-sealed not-cosigned",
+    "read": "block-unknown not-caught-up",
+    "session": "session-unknown session-expired transaction-too-large",
 }
+# The page says once that the routes below this path take `ledger_id`, and can return these errors.
+LEDGER_PATH = "/v1/ledgers/{ledger}/"
+LEDGER_GROUPS = ("general", "access", "ledger")
+# Only Stele's own commands and nodes send these requests. The page lists them without details.
+INNER_ROUTES = (
+    "POST /v1/ledgers/{ledger}/query/signatures",
+    "GET /v1/ledgers/{ledger}/erasures/{seq}/replica",
+    "PUT /v1/ledgers/{ledger}/move",
+    "POST /v1/ledgers/{ledger}/import/qldb",
+    "POST /v1/cluster/keys",
+    "GET /v1/cluster/keys/held",
+    "POST /v1/backup",
+    "POST /v1/backup/comparison",
+    "PUT /v1/backup/archiver",
+    "DELETE /v1/backup/archiver",
+    "POST /v1/backup/segments",
+)
+INHERITED_MEMBERS_MIN = 4
 Json = dict[str, Any]
 
 
@@ -114,34 +140,61 @@ def listing(title: str, entries: list[Entry], shared: list[Entry], heading: str)
 def routes() -> Iterator[str]:
     document = build_document(ROUTES, version=node.__version__)
     tags: dict[str, dict[str, Json]] = defaultdict(dict)
+    inner: dict[str, Json] = {}
     all_parameters: list[Entry] = []
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
-            tags[operation["tags"][0].capitalize()][f"{method.upper()} {path}"] = operation
+            request = f"{method.upper()} {path}"
+            if request in INNER_ROUTES:
+                inner[request] = operation
+                continue
+            tags[operation["tags"][0].capitalize()][request] = operation
             all_parameters += parameters(operation, "query") + parameters(operation, "header")
     shared = repeated(all_parameters)
-    sections = [*tags, "Shared parameters and headers", "Error groups", "Schemas"]
+    sections = [*tags, "Inner routes", "Shared parameters and headers", "Error groups", "Schemas"]
     yield ",\n".join(link(each, each) for each in sections)
     for tag, operations in tags.items():
         yield f"## {tag}"
-        index = [
-            (link(each["summary"], each["summary"]), f"`{request}`") for request, each in operations.items()
-        ]
-        yield table(("purpose", "request"), index)
+        yield bullets(link(f"`{request}`", each["summary"]) for request, each in operations.items())
         for request, operation in operations.items():
             yield from route(request, operation, shared)
+    yield "## Inner routes"
+    yield "Stele's own commands and nodes send these requests. A node's `/docs` has their details."
+    yield bullets(f"`{request}` ({permission(each)}): {each['summary']}." for request, each in inner.items())
     yield "## Shared parameters and headers"
     yield bullets(map(str, shared))
     yield "## Error groups"
     yield table(("group", "errors"), [(name, code(slugs.split())) for name, slugs in ERROR_GROUPS.items()])
-    yield from schemas(document["components"]["schemas"])
+    yield from schemas(used_schemas(tags, document["components"]["schemas"]))
+
+
+def used_schemas(operations: object, by_name: dict[str, Json]) -> dict[str, Json]:
+    """The schemas that the operations refer to, directly or through other schemas."""
+    used: dict[str, Json] = {}
+    waiting = [operations]
+    while waiting:
+        for name in re.findall(r"#/components/schemas/(\w+)", json.dumps(waiting.pop())):
+            if name not in used:
+                used[name] = by_name[name]
+                waiting.append(used[name])
+    return used
+
+
+def permission(operation: Json) -> str:
+    return f"permission `{operation.get('x-permission', 'public')}`"
 
 
 def route(request: str, operation: Json, shared: list[Entry]) -> Iterator[str]:
     yield f"### {operation['summary']}"
-    yield f"`{request}` (permission `{operation.get('x-permission', 'public')}`)"
+    yield f"`{request}` ({permission(operation)})"
     yield prose(operation.get("description"))
-    yield from listing("Query", parameters(operation, "query"), shared, "Shared parameters and headers")
+    is_of_ledger = LEDGER_PATH in request
+    query = parameters(operation, "query")
+    if is_of_ledger:
+        if all(each.name != "`ledger_id`" for each in query):
+            yield "It does not take `ledger_id`."
+        query = [each for each in query if each.name != "`ledger_id`"]
+    yield from listing("Query", query, shared, "Shared parameters and headers")
     yield from listing("Headers", parameters(operation, "header"), shared, "Shared parameters and headers")
     if "requestBody" in operation:
         yield f"Body: {content(operation['requestBody'])}"
@@ -154,9 +207,11 @@ def route(request: str, operation: Json, shared: list[Entry]) -> Iterator[str]:
     groups: list[str] = []
     for name, slugs in ERROR_GROUPS.items():
         if set(slugs.split()) <= set(problems):
-            groups.append(link(name, "Error groups"))
+            if not (is_of_ledger and name in LEDGER_GROUPS):
+                groups.append(link(name, "Error groups"))
             problems = [each for each in problems if each not in slugs.split()]
-    yield "Errors: " + ", ".join(groups + [f"`{each}`" for each in problems])
+    if groups or problems:
+        yield "Errors: " + ", ".join(groups + [f"`{each}`" for each in problems])
 
 
 def parameters(operation: Json, place: str) -> list[Entry]:
@@ -177,10 +232,30 @@ def schemas(by_name: dict[str, Json]) -> Iterator[str]:
         yield f"#### Schema {name}"
         yield prose(schema.get("description"))
         entries = members(schema)
+        if base := base_of(name, by_name):
+            entries = {key: each for key, each in entries.items() if key not in members(by_name[base])}
+            yield f"It has the members of {type_of({'$ref': base})}{', and these:' if entries else '.'}"
         required = [each for key, each in entries.items() if key in schema.get("required", ())]
         optional = [each for each in entries.values() if each not in required]
         yield from listing("Required", required, shared, "Shared members")
         yield from listing("Optional", optional, shared, "Shared members")
+
+
+def base_of(name: str, by_name: dict[str, Json]) -> str | None:
+    """The largest other schema whose members this schema repeats. Of equal schemas, the first is the base."""
+
+    def facts(key: str) -> set[tuple[Entry, bool]]:
+        required = by_name[key].get("required", ())
+        return {(entry, each in required) for each, entry in members(by_name[key]).items()}
+
+    own = facts(name)
+    others = {key: facts(key) for key in sorted(by_name)}
+    bases = [
+        key
+        for key, theirs in others.items()
+        if len(theirs) >= INHERITED_MEMBERS_MIN and (theirs < own or (theirs == own and key < name))
+    ]
+    return max(bases, key=lambda key: len(others[key]), default=None)
 
 
 def members(schema: Json) -> dict[str, Entry]:
@@ -280,36 +355,47 @@ def cli() -> Iterator[str]:
     yield "## Shared options"
     yield "A command takes one of these options only if it lists that option."
     yield bullets(map(str, shared))
+    homes = dict.fromkeys(shared, "Shared options") | dict.fromkeys(common, "Common options")
     for name, app in apps.items():
         if name.startswith("steled"):
-            yield from command(name, app, shared, serve, "[settings](settings.md)")
+            yield from command(name, app, homes, serve, "[settings](settings.md)")
         else:
-            yield from command(name, app, shared, common, "[common options](#common-options)")
+            yield from command(name, app, homes, common, "[common options](#common-options)")
 
 
 def description(app: App) -> str:
     return prose(re.split(r"Parameters\s+-{4,}", inspect.cleandoc(app.help))[0])
 
 
-def command(name: str, app: App, shared: list[Entry], common: list[Entry], common_link: str) -> Iterator[str]:
-    """The section of one command. `common_link` stands for the `common` options."""
+def command(
+    name: str, app: App, homes: dict[Entry, str], common: list[Entry], common_link: str
+) -> Iterator[str]:
+    """The section of one command. `common_link` stands for the `common` options.
+
+    `homes` maps each option that is already described to its heading, and gains this command's long options.
+    """
     yield f"{'###' if name.count(' ') > 1 else '##'} {name}"
     yield description(app)
     shown = arguments(app)
-    if app.default_command is not None:
+    if any(each.index is not None for each in shown):
         words = [
             each.name.lstrip("-").upper() if each.required else f"[{each.name.lstrip('-').upper()}]"
             for each in shown
             if each.index is not None
         ]
-        yield f"`{' '.join([name, *words])} [OPTIONS]`"
+        yield f"`{' '.join([name, *words])}`"
     entries = options(shown)
-    links = [link(each.name, "Shared options") for each in entries if each in shared]
     # A few equal options are a coincidence, such as the ports of `steled init`.
-    if sum(each in common for each in entries) > len(common) / 2:
+    takes_common = sum(each in common for each in entries) > len(common) / 2
+    if takes_common:
         entries = [each for each in entries if each not in common]
+    links = [link(each.name, homes[each]) for each in entries if each in homes]
+    items = [str(each) for each in entries if each not in homes]
+    for each in options([each for each in shown if not each.required or each.index is not None]):
+        if each in entries and len(each.meaning.split()) >= LINKED_WORDS_MIN:
+            homes.setdefault(each, name)
+    if takes_common:
         links.append(common_link)
-    items = [str(each) for each in entries if each not in shared]
     if links:
         items.append(", ".join(links))
     yield bullets(items)

@@ -6,7 +6,6 @@ Python, and can contain addresses or the order of a set.
 
 import ast
 import inspect
-import re
 import tomllib
 from collections.abc import Iterator
 from functools import cache
@@ -15,7 +14,9 @@ from pathlib import Path
 from types import ModuleType
 from typing import Annotated, Any, Literal, cast, get_origin
 
-from docs.markup import code, link, prose, table
+from docs.markup import bullets, code, link, prose, table
+from node.api.edge.openapi import build_document
+from node.api.v1.routes import ROUTES
 
 PACKAGES = (
     "stele",
@@ -55,6 +56,47 @@ LEDGER_INNER_STEPS = (
     "with_quorum",
     "write_signed",
 )
+# Stele's commands and other classes call these members. The reference only names them.
+LOW_LEVEL_MEMBERS = {
+    "stele.client.Client": (
+        "archive_segment compare_journals copy_database register_archiver report_job unregister_archiver"
+    ),
+    "stele.client.Ledger": (
+        "check_withheld import_blocks import_qldb next_version postgres prove_erasures proved_table set_move"
+    ),
+    "stele.client.Transaction": "begin_with_key path prepare_snapshot run_statement send_statement",
+    "stele.client.TrustPolicy": "chosen key_of of policy_of",
+    "stele.hardware.HardwareKey": "make_seed private_bytes private_bytes_raw seed",
+    "stele.hardware.KeyUri": "names pin shown",
+    "stele.load.LoadOptions": "column_types inferred_types zone",
+    "stele.load.Records": "follow lines open",
+    "stele.verify.ExportVerifier": "check_late root",
+    "stele.verify.ProofVerifier": "check_signatures older signers_of",
+    "stele.verify.TrustPolicy": (
+        "for_log for_origin least_signers log_keys nearest_signers of_replicas replica_algorithm "
+        "trusts_one_of_many with_keys"
+    ),
+}
+# Programs get instances of these classes from a method, so their constructors are not shown.
+HANDLES = ("Ledger", "Transaction")
+# A function's signature omits the type of a parameter that has this name and type.
+SHARED_PARAMETERS = {
+    "as_of": "datetime | str | None",
+    "as_of_seq": "int | None",
+    "consistency": "Literal['strong', 'snapshot']",
+    "expires_in_s": "int | None",
+    "idempotency_key": "Key | None",
+    "if_version": "int | None",
+    "key": "Key",
+    "limit": "int | None",
+    "min_seq": "int | None",
+    "observer": "Observer",
+    "table": "str",
+    "timeout_s": "float | None",
+    "verify": "bool | None",
+    "warn": "Warn",
+}
+LINKED_DETAILS_WORDS_MIN = 25
 LINE_CHARACTERS_MAX = 88
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 Described = dict[tuple[str, str], str]
@@ -66,6 +108,9 @@ def python() -> Iterator[str]:
     packages = [import_module(name) for name in PACKAGES]
     rows = [(link(each.__name__, each.__name__), prose(each.__doc__).splitlines()[0]) for each in packages]
     yield table(("package", "purpose"), rows)
+    yield "## Shared parameters"
+    yield "Where a signature shows one of these parameters without a type, it has this type:"
+    yield bullets(f"`{name}: {kind}`" for name, kind in SHARED_PARAMETERS.items())
     described: Described = {}
     for package in packages:
         names = listed["stele"] if package.__name__ == "stele" else sorted(package.__all__)
@@ -89,9 +134,13 @@ def export(package: ModuleType, name: str, described: Described) -> Iterator[str
     if inspect.isfunction(value):
         yield from function(name, value)
     elif inspect.isclass(value) and is_ours(value):
-        yield constructor(name, value)
-        yield prose(ast.get_docstring(source_of(cast(type, value))))
-        yield from members(package, name, value, described)
+        if name.removeprefix("Blocking") not in HANDLES:
+            yield constructor(name, value)
+        yield class_text(prose(ast.get_docstring(source_of(cast(type, value)))))
+        if name.startswith("Blocking"):
+            yield from blocking_members(package, name, value)
+        else:
+            yield from members(package, name, value, described)
     elif inspect.isclass(value):
         yield f"The class `{value.__module__}.{value.__name__}`."
     elif isinstance(value, frozenset):
@@ -100,6 +149,21 @@ def export(package: ModuleType, name: str, described: Described) -> Iterator[str
         yield f"`{value!r}`"
     else:
         raise TypeError(f"{package.__name__}.{name} is of a kind that the reference cannot describe")
+
+
+def class_text(text: str) -> str:
+    """A class's description. If the class is a response, the page of routes has the details."""
+    summary, _, details = text.partition("\n\n")
+    if len(details.split()) >= LINKED_DETAILS_WORDS_MIN and (name := schema_names().get(text)):
+        return f"{summary}\n\nThe schema [{name}](routes.md#schema-{name.lower()}) explains its fields."
+    return text
+
+
+@cache
+def schema_names() -> dict[str, str]:
+    """The names of the HTTP API's schemas, by their descriptions."""
+    schemas = build_document(ROUTES, version="0")["components"]["schemas"]
+    return {prose(schema.get("description")): name for name, schema in schemas.items()}
 
 
 def is_ours(value: Any) -> bool:
@@ -172,7 +236,10 @@ def signature(start: str, parameters: list[str], end: str = "") -> str:
 
 def parameters_of(definition: Function) -> list[str]:
     def shown(argument: ast.arg, default: ast.expr | None) -> str:
-        return ast.unparse(argument) + (f" = {ast.unparse(default)}" if default else "")
+        text = ast.unparse(argument)
+        if text == f"{argument.arg}: {SHARED_PARAMETERS.get(argument.arg)}":
+            return argument.arg + (f"={ast.unparse(default)}" if default else "")
+        return text + (f" = {ast.unparse(default)}" if default else "")
 
     arguments = definition.args
     positional = [*arguments.posonlyargs, *arguments.args]
@@ -192,13 +259,10 @@ def result_of(definition: Function) -> str:
     return ast.unparse(definition.returns) if definition.returns else "Any"
 
 
-def function(name: str, value: Any, *, is_blocking: bool = False) -> Iterator[str]:
+def function(name: str, value: Any) -> Iterator[str]:
     definition = source_of(value)
-    result = result_of(definition)
-    if is_blocking:
-        result = re.sub(r"AsyncGenerator\[(?:list\[(.*)\]|(.*)), None\]", r"Iterator[\1\2]", result)
-    is_async = isinstance(definition, ast.AsyncFunctionDef) and not is_blocking
-    yield signature(f"{'async ' if is_async else ''}def {name}", parameters_of(definition), f" -> {result}")
+    start = "async def" if isinstance(definition, ast.AsyncFunctionDef) else "def"
+    yield signature(f"{start} {name}", parameters_of(definition), f" -> {result_of(definition)}")
     yield prose(ast.get_docstring(definition))
 
 
@@ -223,49 +287,70 @@ def constructor(name: str, cls: type) -> str:
     return signature(f"class {name}", parameters)
 
 
-def members(package: ModuleType, name: str, cls: type, described: Described) -> Iterator[str]:
-    """The methods and properties of a class. An exception omits those of its bases."""
+def member_names(cls: type) -> list[str]:
+    """The public methods and properties of a class. An exception omits those of its bases."""
     bases = [cls] if issubclass(cls, BaseException) else filter(is_ours, cls.__mro__)
-    twin = name.removeprefix("Blocking")
+    found = {key: getattr(cls, key) for base in bases for key in vars(base) if not key.startswith("_")}
+    return sorted(
+        key
+        for key, member in found.items()
+        if (isinstance(member, property) or (inspect.isroutine(member) and is_ours(member)))
+        and not (cls.__name__ == "Ledger" and key in LEDGER_INNER_STEPS)
+    )
+
+
+def member_entry(cls: type, key: str) -> tuple[str, str]:
+    """The declaration and the docstring of a member."""
+    member = getattr(cls, key)
+    if isinstance(member, property):
+        getter = source_of(member.fget)
+        return f"```python\n{key}: {result_of(getter)}\n```", prose(ast.get_docstring(getter))
+    declaration, text = function(key, member)
+    return declaration, text
+
+
+def members(package: ModuleType, name: str, cls: type, described: Described) -> Iterator[str]:
+    low_level = LOW_LEVEL_MEMBERS.get(f"{package.__name__}.{name}", "").split()
     links: list[str] = []
     entries: list[str] = []
     has_shared_members = False
-    for key in sorted({key for base in bases for key in vars(base) if not key.startswith("_")}):
-        if name == "Ledger" and key in LEDGER_INNER_STEPS:
+    for key in member_names(cls):
+        if key in low_level:
             continue
-        member = getattr(cls, key)
         heading = f"{package.__name__}.{name}.{key}"
-        twin_heading = f"{package.__name__}.{twin}.{key}"
-        twin_member = getattr(getattr(package, twin, None), key, None)
-        wraps_twin = twin != name and is_same_call(member, twin_member)
-        if wraps_twin and inspect.iscoroutinefunction(inspect.unwrap(member)):
-            links.append(link(key, twin_heading))
-            continue
-        if isinstance(member, property):
-            getter = source_of(member.fget)
-            declaration = f"```python\n{key}: {result_of(getter)}\n```"
-            text = prose(ast.get_docstring(getter))
-        elif inspect.isroutine(member) and is_ours(member):
-            declaration, text = function(key, member, is_blocking=twin != name)
-        else:
-            continue
-        if wraps_twin:
-            text = f"See {link(f'`{twin}.{key}`', twin_heading)}."
-        # An asynchronous class keeps its own headings, because its blocking twin links to them.
-        can_share = bool(text) and not hasattr(package, f"Blocking{twin}")
-        first_heading = described.setdefault((declaration, text), heading) if can_share else heading
+        declaration, text = member_entry(cls, key)
+        first_heading = described.setdefault((declaration, text), heading) if text else heading
         links.append(link(key, first_heading))
         if first_heading == heading:
             entries += [f"#### {heading}", declaration, text]
         else:
             has_shared_members = True
-    if twin != name:
-        yield f"Where a link leads to `{twin}`, the method is the same, but is called without `await`."
-    if len(links) > 10 or twin != name or has_shared_members:
+    if len(links) > 10 or has_shared_members:
         yield "Members: " + ",\n".join(links)
+    if low_level:
+        yield f"Low-level members: {code(low_level)}."
     yield from entries
 
 
-def is_same_call(blocking: Any, asynchronous: Any) -> bool:
-    """Whether a blocking method only wraps the asynchronous method."""
-    return inspect.unwrap(blocking) is inspect.unwrap(asynchronous)
+def blocking_members(package: ModuleType, name: str, cls: type) -> Iterator[str]:
+    """How the members of a blocking class differ from those of its asynchronous twin."""
+    twin_name = name.removeprefix("Blocking")
+    twin = getattr(package, twin_name)
+    absent = [key for key in member_names(twin) if not hasattr(cls, key)]
+    twin_link = link(f"`{twin_name}`", f"{package.__name__}.{twin_name}")
+    yield f"It has the members of {twin_link}" + (f", except {code(absent)}." if absent else ".")
+    for key in member_names(cls):
+        if not is_like_twin(cls, twin, key):
+            yield f"#### {package.__name__}.{name}.{key}"
+            yield from member_entry(cls, key)
+
+
+def is_like_twin(cls: type, twin: type, key: str) -> bool:
+    """Whether a blocking member only wraps the asynchronous one, or is the same property."""
+    blocking, asynchronous = getattr(cls, key), getattr(twin, key, None)
+    if isinstance(blocking, property) and isinstance(asynchronous, property):
+        declaration, text = member_entry(cls, key)
+        return member_entry(twin, key)[0] == declaration and text in ("", member_entry(twin, key)[1])
+    # The blocking `rows` wraps `rows_together`, and yields the rows of each list.
+    wrapped = (asynchronous, getattr(twin, f"{key}_together", None))
+    return any(each and inspect.unwrap(each) is inspect.unwrap(blocking) for each in wrapped)

@@ -56,12 +56,21 @@ def test_every_route_has_its_parameters_and_exactly_its_errors() -> None:
     groups = dict(re.findall(r"\| (\w+) \| (`[^|]+)", page["Error groups"]))
     for path, methods in build_document(ROUTES, version="0")["paths"].items():
         for method, operation in methods.items():
+            request = f"{method.upper()} {path}"
+            if request in generate.INNER_ROUTES:
+                assert f"`{request}`" in page["Inner routes"]
+                continue
             section = page[operation["summary"]]
-            assert f"`{method.upper()} {path}`" in section
+            assert f"`{request}`" in section
+            listed = section.partition("Errors: ")[2]
+            if generate.LEDGER_PATH in path:
+                listed += "[general] [access] [ledger]"
+                takes_id = any(each["name"] == "ledger_id" for each in operation["parameters"])
+                assert takes_id != ("It does not take `ledger_id`." in section)
+                section += "[`ledger_id`](#shared-parameters-and-headers)"
             for each in operation.get("parameters", ()):
                 if each["in"] != "path":
                     assert is_explained(each["name"], each.get("description"), section, shared)
-            listed = section.rpartition("Errors: ")[2]
             listed += "".join(groups[name] for name in re.findall(r"\[(\w+)\]", listed))
             served = [
                 each["description"] for status, each in operation["responses"].items() if status >= "400"
@@ -72,9 +81,21 @@ def test_every_route_has_its_parameters_and_exactly_its_errors() -> None:
 
 def test_every_schema_has_its_members() -> None:
     page = sections("routes")
-    for name, schema in build_document(ROUTES, version="0")["components"]["schemas"].items():
+    schemas = build_document(ROUTES, version="0")["components"]["schemas"]
+
+    def lists(name: str) -> tuple[str, str]:
+        """The text of a schema's required and optional members, with those of its base."""
         start, _, optional = page[f"Schema {name}"].partition("Optional:")
-        required = start.partition("Required:")[2]
+        base = re.search(r"It has the members of \[(\w+)", start)
+        inherited = lists(base[1]) if base else ("", "")
+        return start.partition("Required:")[2] + inherited[0], optional + inherited[1]
+
+    # Links lead to every schema that a described route needs, and another test follows the links.
+    shown = [heading.removeprefix("Schema ") for heading in page if heading.startswith("Schema ")]
+    assert "Written" in shown
+    for name in shown:
+        schema = schemas[name]
+        required, optional = lists(name)
         for key, member in schema.get("properties", {}).items():
             section = required if key in schema.get("required", ()) else optional
             assert is_explained(key, member.get("description"), section, page["Shared members"]), name
@@ -83,10 +104,11 @@ def test_every_schema_has_its_members() -> None:
 @pytest.mark.system
 def test_every_command_has_its_arguments() -> None:
     page = sections("cli")
+    by_anchor = {link("", heading): text for heading, text in page.items()}
     settings = sections("settings")
     for command, app in [*generate.commands("stele", build_app()), *generate.commands("steled", steled)]:
         section = page[command]
-        if "(#common-options)" in section:
+        if "[common options]" in section:
             section += page["Common options"]
         for each in generate.arguments(app):
             if "(settings.md)" in section and each.field_info.name in settings:
@@ -95,7 +117,9 @@ def test_every_command_has_its_arguments() -> None:
                 assert re.search(rf"`{command} [^`]*{each.name.lstrip('-').upper()}", section)
                 continue
             for name in each.names:
-                assert is_explained(name, each.parameter.help, section, page["Shared options"]), command
+                home = re.search(rf"\[[^][]*`{re.escape(name)}`[^][]*\]\((#[^)]*)\)", section)
+                text = by_anchor[f"[]({home[1]})"] if home else section
+                assert is_explained(name, each.parameter.help, text, ""), command
 
 
 @pytest.mark.parametrize("package", [each for each in python_api.PACKAGES if each != "stele"])
@@ -111,6 +135,10 @@ def test_every_export_has_its_methods(package: str) -> None:
             is_method = inspect.isroutine(member) and python_api.is_ours(member)
             if not key.startswith("_") and (is_method or isinstance(member, property)):
                 is_found = f"{package}.{name}.{key}" in page or f"[{key}](#" in section
+                is_found |= f"`{key}`" in section.partition("Low-level members:")[2]
+                if name.startswith("Blocking"):
+                    twin = name.removeprefix("Blocking")
+                    is_found |= f"members of [`{twin}`]" in section and hasattr(getattr(module, twin), key)
                 is_inner_step = value is Ledger and key in python_api.LEDGER_INNER_STEPS
                 assert is_found != is_inner_step, f"{name}.{key}"
 
@@ -127,6 +155,15 @@ def test_the_omitted_steps_exist_and_have_no_blocking_twin() -> None:
     for name in python_api.LEDGER_INNER_STEPS:
         assert callable(getattr(Ledger, name))
         assert not hasattr(BlockingLedger, name)
+
+
+def test_the_low_level_members_and_inner_routes_exist() -> None:
+    for path, keys in python_api.LOW_LEVEL_MEMBERS.items():
+        package, _, name = path.rpartition(".")
+        assert set(keys.split()) <= set(python_api.member_names(getattr(import_module(package), name)))
+    paths = build_document(ROUTES, version="0")["paths"]
+    for method, path in map(str.split, generate.INNER_ROUTES):
+        assert method.lower() in paths[path]
 
 
 @pytest.mark.parametrize("name", generate.REFERENCES)
