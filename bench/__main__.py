@@ -38,6 +38,7 @@ from bench import (
     report,
     security,
     sink,
+    size,
     source,
     standby,
     statemap,
@@ -197,6 +198,35 @@ def growth_command(
         raise BenchmarkError(f"--documents takes numbers from 1 to {limits.GROWTH_DOCUMENTS_MAX}")
     plan = growth.Plan(sizes, seconds, commit, against, against_up_to, fill_only, keep_free_gb * 1e9)
     _with_folder(lambda folder: uvloop.run(growth.run(plan, folder.resolve(), _show, _note)), data)
+
+
+@app.command(name="size")
+def size_command(
+    *,
+    documents: Annotated[
+        int, Parameter(validator=validators.Number(gte=200, lte=limits.GROWTH_DOCUMENTS_MAX))
+    ] = limits.SIZE_DOCUMENTS,
+    beside: Annotated[int, Parameter(validator=validators.Number(gte=100))] = limits.SIZE_SMALL_DOCUMENTS,
+    seconds: Seconds = limits.GROWTH_SECONDS,
+    keep_free_gb: float = limits.GROWTH_KEEP_FREE_GB,
+    data: Path | None = None,
+) -> None:
+    """Measure writes, reads, a start and upkeep on a large ledger, beside a small one. Takes hours.
+
+    Parameters
+    ----------
+    documents: size of the large ledger
+    beside: size of the small ledger
+    seconds: duration of the overwrites' warm-up, and of their measurement
+    keep_free_gb: stop before less than this much of the disk is free
+    data: folder that keeps the large store, as for `growth`; by default a temporary one under var/
+    """
+    if beside >= documents:
+        raise BenchmarkError("--beside must be less than --documents")
+    plan = growth.Plan(
+        [beside, documents], seconds, None, None, 0, fill_only=False, keep_free_bytes=keep_free_gb * 1e9
+    )
+    _with_folder(lambda folder: uvloop.run(size.run(plan, folder.resolve(), _show, _note)), data)
 
 
 def _compiled(commit: str | None, folder: Path) -> Code:

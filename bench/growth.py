@@ -95,7 +95,7 @@ def _put(number: int, variant: int) -> bytes:
     return request("PUT", f"{TABLE}/documents/{key.decode()}", data)
 
 
-class _Ledger:
+class GrownLedger:
     """The kept ledger of one node, and the rows that were measured on it."""
 
     def __init__(self, node: Node, plan: Plan, note: Callable[[str], None]) -> None:
@@ -205,11 +205,11 @@ class _Ledger:
 
 async def run(plan: Plan, folder: Path, report: Callable[[str], None], note: Callable[[str], None]) -> None:
     """Report the newest row of each node for each size. One node runs at a time. `note` gets the progress."""
-    with _locked(folder), ExitStack() as nodes:
-        ledgers = [_Ledger(nodes.enter_context(_node(plan.commit, folder / "main")), plan, note)]
+    with locked(folder), ExitStack() as nodes:
+        ledgers = [GrownLedger(nodes.enter_context(node_of(plan.commit, folder / "main")), plan, note)]
         if plan.against is not None:
             place = folder / f"against-{Path(plan.against).name}"
-            ledgers.append(_Ledger(nodes.enter_context(_node(plan.against, place)), plan, note))
+            ledgers.append(GrownLedger(nodes.enter_context(node_of(plan.against, place)), plan, note))
         if not plan.fill_only:
             report(HEAD)
         for size in plan.sizes:
@@ -221,7 +221,7 @@ async def run(plan: Plan, folder: Path, report: Callable[[str], None], note: Cal
 
 
 @contextmanager
-def _locked(folder: Path) -> Iterator[None]:
+def locked(folder: Path) -> Iterator[None]:
     with (folder / "lock").open("ab") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -230,7 +230,7 @@ def _locked(folder: Path) -> Iterator[None]:
         yield
 
 
-def _node(source: str | None, folder: Path) -> Node:
+def node_of(source: str | None, folder: Path) -> Node:
     """The node of a commit, of the checkout in a directory, or of this checkout."""
     scratch = folder / "code"
     shutil.rmtree(scratch, ignore_errors=True)

@@ -66,6 +66,14 @@ GROWTH_KEEP_FREE_GB: Final = 15.0
 GROWTH_STEP_SIZE_BYTES: Final = 1_000_000_000
 """The space that is assumed for one stream or one round of overwrites, with logs and compactions."""
 
+SIZE_DOCUMENTS: Final = 100_000_000
+SIZE_SMALL_DOCUMENTS: Final = 1_000_000
+SIZE_READS: Final = 200
+"""The reads of each kind in a round."""
+SIZE_ROUNDS: Final = 5
+SIZE_STEP_TIMEOUT_S: Final = 86_400.0
+SIZE_MEMORY_BYTES_MAX: Final = 600_000_000
+
 RESPONSE_SIZE_BYTES_MAX: Final = 1 << 20
 SAMPLES_MAX: Final = 20_000_000
 # A run is aborted if a connection gets no response for this long.

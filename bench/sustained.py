@@ -1,15 +1,4 @@
-"""Measures sustained gets, puts and bulk loads on peers that already hold many documents.
-
-The documents have different keys and the same content. All cases run on that data, in the order of the table.
-Each connection goes to the leader, and sends its next request when the previous response has arrived. The
-bulk load has ascending keys. Stele gets a batch as one bulk request, and etcd as 20 transactions of 128 puts.
-
-The p99 covers the successful requests of all rounds. The column `refused` counts error responses and broken
-connections, which do not add to the rates.
-
-Both systems keep running. Before each round, the benchmark waits a limited time for background work to end.
-If the waiting system still uses more than a tenth of a core, a note below the table says so.
-"""
+"""Measures sustained gets, puts and bulk loads on peers that already hold many documents."""
 
 import asyncio
 import random

@@ -15,7 +15,7 @@ from typing import NamedTuple, Self
 
 from bench import limits, processes
 from bench.connection import Address, BenchmarkError, ask, request
-from stele.client import Client
+from stele.client import Client, TrustPolicy
 
 _HOST = "127.0.0.1"
 # Releases search for expired contents only every ten minutes, and have no setting for that.
@@ -134,8 +134,8 @@ class Node:
             self._process.send_signal(by)
             processes.stop([self._process])
 
-    def client(self) -> Client:
-        return Client(self.http.url, timeout_s=limits.LARGE_LEDGER_WAIT_S, only_these=True)
+    def client(self, trust: TrustPolicy | None = None) -> Client:
+        return Client(self.http.url, timeout_s=limits.LARGE_LEDGER_WAIT_S, only_these=True, trust=trust)
 
     async def stele(self, *arguments: object, timeout_s: float = limits.LARGE_LEDGER_WAIT_S) -> str:
         """The output of a command. Raises CommandFailed, and TimeoutError."""

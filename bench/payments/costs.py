@@ -27,7 +27,7 @@ LATE_BACKUP = "a backup after 1,000 earlier ones"
 NEW_MEMBER = "a new member, until it votes"
 
 HEAD = (
-    "| code | payments | operation | s | processor s | peak memory, MB | written, MB |\n"
+    "| code | size | operation | s | processor s | peak memory, MB | written, MB |\n"
     "|:--|--:|:--|--:|--:|--:|--:|"
 )
 _BLOCK_SIZE_BYTES = 512
@@ -44,7 +44,7 @@ class Cost(NamedTuple):
 
 class Case(NamedTuple):
     code: str
-    payments: int
+    size: int
     operation: str
 
 
@@ -71,7 +71,7 @@ class Costs:
         cost = Cost(elapsed_s, processor_s, memory_bytes() / 1e6, written_bytes / 1e6)
         self.found.setdefault(case, []).append(cost)
         cells = [f"{each:,.0f}" if each >= 100 else f"{each:.3g}" for each in cost]
-        self.report(f"| {case.code} | {case.payments:,} | {case.operation} | {' | '.join(cells)} |")
+        self.report(f"| {case.code} | {case.size:,} | {case.operation} | {' | '.join(cells)} |")
 
     def aims(self, small: int, large: int, other: str | None) -> Iterator[str]:
         """A line for each aim whose costs were measured. The code `other` has run at the `small` size."""

@@ -8,7 +8,7 @@ from dataclasses import replace
 
 import pytest
 
-from bench import growth, limits
+from bench import growth, limits, size
 from bench.connection import BenchmarkError
 from storage.database import directory
 from storage.errors import StoreInUse
@@ -93,3 +93,14 @@ async def test_a_later_run_repeats_the_rows_of_sizes_that_are_outgrown(tmp_path,
     rows = await rows_of(plan, tmp_path)
     assert [each[:2] for each in rows] == [["this", "200"], [str(ROOT), "200"], ["this", "400"]]
     assert await rows_of(PLAN, tmp_path) == rows[:1]
+
+
+@pytest.mark.slow
+async def test_a_comparison_of_sizes_leaves_a_ledger_whose_fill_continues(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "REST_S", limits.REST_PERIOD_S)
+    monkeypatch.setattr(limits, "SIZE_READS", 5)
+    lines = []
+    await size.run(replace(PLAN, sizes=[200, 400]), tmp_path, lines.append, print)
+    printed = "\n".join(lines)
+    assert [printed.count(each) for each in ("a full backup", "| warm |", "| cold |")] == [2, 3, 3]
+    assert [each[:2] for each in await rows_of(replace(PLAN, sizes=[600]), tmp_path)] == [["this", "600"]]
