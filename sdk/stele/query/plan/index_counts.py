@@ -1,7 +1,13 @@
 """Answer COUNT from the entries of an ordinary index, without documents.
 
 The conditions must select exact ranges of the index (exact_ranges.py). For a field without a declared type,
-that also depends on the kinds of values in the index. Otherwise the query reads the documents.
+that also depends on the kinds of values in the index. Otherwise the query reads the documents. It also reads
+them, mainly if:
+
+- it has `GROUP BY`, `AS OF` or a nested field;
+- its transaction has written to the table, or the table has a read log;
+- it compares strings that are numbers, or times in different formats;
+- it counts the rows of a subquery, as SQLAlchemy's `Query.count()` does, except in PostgreSQL's dialect.
 """
 
 from __future__ import annotations
