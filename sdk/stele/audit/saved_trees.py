@@ -3,6 +3,9 @@
 A saved tree is used only if it has the root that the signed state map records. A tree that lacks contents
 cannot have that root. Only the keys of those documents are then kept, and the tree is built again from the
 copy when the last of them has left the index.
+
+So an audit reads an indexed table from the copy again only if it has no complete tree: once for a new index,
+after a run of version 0.6.0, or after a run that ended while contents of the table were missing.
 """
 
 from __future__ import annotations
