@@ -9,6 +9,10 @@ lost its disk therefore returns as a different one. It must not use the vote of 
 acknowledged entries it has forgotten. The leader replaces the lost server by two ordinary changes: the voter
 becomes an empty learner, and gets its vote back when it has caught up.
 docs/internals/consensus.md says why that is safe.
+
+A standby is a learner with a permanent mark that forbids its promotion. The mark is a field that only the
+standby's row in the membership has. A membership without a standby therefore keeps the encoding that older
+members can read.
 """
 
 from __future__ import annotations

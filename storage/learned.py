@@ -3,6 +3,18 @@
 Each ledger may have one such row. The row is not replicated, and losing it costs only time. Writes become
 durable in order, so the row is never ahead of the rows that it describes, even in a backup. Its checksum
 covers the hash of the last block that it describes, and with that the ledger's id and history.
+
+The row has these results:
+
+- the survey of each index. Without it, the node reads the table in the background, and a sorted query may
+  have to finish that scan;
+- the oldest erasure that is still in the files. Without it, the start reads all erasures;
+- the oldest erasure whose attachments may remain. Without it, the node reads all erasures in the background;
+- the oldest block not yet searched for expired idempotency keys. Without it, the node reads the old blocks in
+  the background.
+
+A start ignores a row that does not match its checksum, and adds the later blocks to the surveys. Backups and
+new members get the row with the database. `steled downgrade` drops it.
 """
 
 from __future__ import annotations

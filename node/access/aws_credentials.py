@@ -3,6 +3,8 @@
 To verify a signature, a server must know the secret. It is not stored, but derived from the token's hash,
 which the cluster has, and the log's current key, which every node has and no client does
 (docs/internals/decisions.md).
+
+The secret is `HMAC-SHA-256(k, SHA-256(token))`, with `k` from the log key by HKDF.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 A counter is a document of a system table, with the first unreserved number. The leader reserves
 a range with a conditional write, and gives it out from memory. A range is valid only while the document is
 the one that this process has written, so another leader or another copy of the ledger ends it.
+
+Each reservation is a block of its own. Released verifiers refuse a system table that they do not know, so
+`_stele_counters` looks like a user's table to them.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""The state machine that Raft drives: entries in, blocks and outcomes out."""
+"""The state machine that Raft drives: entries in, blocks and outcomes out.
+
+Before `apply` runs an entry's commands, it reads their current rows and idempotency keys with one multi-get.
+A document key or transaction id above the greatest stored one needs no read. The state map reads its missing
+rows together too.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Divides one memory budget among the caches of a store."""
+"""Divides one memory budget among the caches of a store.
+
+All ledgers share the four caches: rows of the state map, RocksDB's blocks, nodes of provable indexes, and
+tiles of the journal.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,15 @@
 """Finds damage in a write-ahead log or MANIFEST that RocksDB would not report.
 
 Format: db/log_format.h, db/version_edit.cc and util/crc32c.h of RocksDB.
+
+This module and the engine refuse to open a database with any of these faults:
+
+- a torn record followed by zeros, and zeros before other records;
+- a seemingly torn record whose checksum matches a shorter length;
+- an OPTIONS file without a log, which a crash cannot cause;
+- the loss of a log that the MANIFEST names (`track_and_verify_wals_in_manifest`, loaded from an options file
+  because rocksdict has no setter). If RocksDB begins a new log for a flush, this check covers the new log
+  only after the flush has ended.
 """
 
 from __future__ import annotations

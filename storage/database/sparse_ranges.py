@@ -3,6 +3,9 @@
 An entry that leaves an index stays as a tombstone until a compaction takes it to the last level. A poll for
 pending jobs would step over the tombstones of all settled jobs, each time. Instead, the first scan caches the
 range's entries, and each write keeps them current.
+
+Ordinary compactions limit the number of tombstones. RocksDB's deletion collector is not used, because it
+would rewrite the base level after most flushes.
 """
 
 from __future__ import annotations

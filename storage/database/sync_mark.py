@@ -2,6 +2,15 @@
 
 A database cannot notice that it went back in time: a shortened log looks like a power cut. The mark is read
 from the database before a sync and written afterwards, so it may lag, but never leads.
+
+A starting node opens the database read-only to compare it with the mark, because a writable open would delete
+the table files that a shortened MANIFEST no longer lists. After a crash, the write-ahead log is thus read
+twice. A snapshot, a repair and a recovery reset the mark. A missing or torn mark is ignored, and so is the
+mark of another incarnation.
+
+Release 0.4.0 installs snapshots and backups without resetting the mark, and both keep the incarnation. So the
+mark counts only for a database that has the empty file `LOCK.synced`, or whose file `IDENTITY` has the time
+that the mark records. A copy of the folder has the empty file; a snapshot or backup has neither.
 """
 
 from __future__ import annotations

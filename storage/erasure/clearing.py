@@ -4,6 +4,11 @@ Readers no longer see them once the command is applied, but their bytes remain. 
 purge as pending until the node has done it (node/upkeep/erasing.py). An erasure's marker is stored with its
 ledger. Deleting the ledger replaces those markers by one global marker for everything that the ledger ever
 held. For a dropped index, the row with its build state serves as the marker.
+
+A flushed file spans all kinds of rows, so each pass rewrites level 0 and the level below it. The lower of
+these levels is therefore limited to 96 MiB. Under writes, RocksDB would do that again for each range of keys,
+so a pass requests up to eight ranges together. Index keys can reach RocksDB's MANIFEST and info log, so the
+node replaces the MANIFEST and overwrites the info log.
 """
 
 from __future__ import annotations

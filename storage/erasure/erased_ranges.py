@@ -1,4 +1,15 @@
-"""The ranges of keys whose files can hold the bytes of erased revisions."""
+"""The ranges of keys whose files can hold the bytes of erased revisions.
+
+The ranges cover these rows:
+
+- the document's revisions, which hold the contents and salts;
+- the entries of each erased revision, in each index. Their keys contain the indexed values, even in
+  tombstones. `ALTER TABLE` may have changed the keys, so all former types count;
+- in a provable index, the staged changes, and each prefix of the entry's key, because any prefix may have
+  been the path of a node;
+- the table's log of index changes, which contains indexed values, and whose size is bounded;
+- idempotency keys and approval requests, which hold digests and contents of requests.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """Tracks, in bounded memory, a ledger's erasures that this node has not yet purged from its files.
 
 Only the erasure records survive a restart. The documents' indexed values are erased data, so are never saved.
+
+The node needs those values to find their index entries, and keeps up to 2 MiB of them for each ledger.
+Without the values, it rewrites all indexes of the table. That happens above the limit, and for erasures that
+were pending at a restart or arrived in a snapshot.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 Proofs need the tree as of the newest seal (a block that records the state's root hash). So once the tree's
 root is in the journal, each block's changes are staged in a separate row, and the stored nodes are updated at
 the next seal. Until the root is first recorded, during a build or an import, nodes are updated immediately.
+
+The staged changes are hashed in memory ahead of the next seal, which writes the changed nodes and a block
+with the new roots. Unverified totals use the nodes in memory, and undo later changes as views do. `apply`
+adds a seal by itself after an erasure in the table, and when more than 32,768 changes are staged.
 """
 
 from __future__ import annotations

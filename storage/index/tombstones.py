@@ -6,6 +6,9 @@ MANIFEST. Only a compaction of the whole range removes all pieces.
 
 The files are the evidence, because they may come from another node, a backup or another release. rocksdict
 does not show range tombstones, so this module reads them itself.
+
+An erasure's pass rewrites the whole index if it finds a tombstone. That happens at most once for each
+rebuild.
 """
 
 from __future__ import annotations

@@ -6,6 +6,11 @@ form of its node, and that of each child, or zeros if the child is a bucket. If 
 the page ends after its first group. The inner nodes above the pages are not stored.
 
 The rows thus depend only on the set of documents, and all replicas have the same bytes.
+
+The rows have the column family `map`. `Engine` chooses the family by the kind of a key, so the other code
+sees one ordered space of keys. The family uses the shared write-ahead log, because the sync mark compares
+sequence numbers, and because a seal must be atomic. Each flush includes the family, since its unflushed rows
+would keep a log with erased bytes.
 """
 
 from __future__ import annotations

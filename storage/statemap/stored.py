@@ -1,4 +1,8 @@
-"""Read a stored state map as a whole: its tree at a start, and its checked parts for a scrub."""
+"""Read a stored state map as a whole: its tree at a start, and its checked parts for a scrub.
+
+A start hashes the rows down to level 9, at most 262,144, and compares the root with the newest seal. A clean
+stop saves those levels instead, because a store may have many large ledgers.
+"""
 
 from __future__ import annotations
 

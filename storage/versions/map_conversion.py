@@ -3,6 +3,17 @@
 Format 15 and earlier have only buckets, in the default column family. A bucket's key is the first 20-bit
 prefix of the key hashes that it covers, and buckets do not split below depth 20. The buckets may be as of
 different seals. A further row has the size of the journal that all of them have reached.
+
+A start converts to format 16. It stages the old buckets and the sealed blocks that they may lack, compares
+each root, sets the format, and deletes the old buckets. After an interruption, the next start begins again,
+and `steled downgrade` drops the unfinished column family.
+
+`steled downgrade` converts to format 15. It checks the rows, writes them as old buckets, sets the format, and
+drops the family. After an interruption, repeat the command, or start the new release.
+
+Release 0.6.0 cannot open a database that has the family. So a store gets the family only at the first write
+to it, after the check of the free space. `steled fsck` checks a store of format 15 without converting it. A
+follower with data does not convert the maps in an old leader's snapshot, because it computes its own.
 """
 
 from __future__ import annotations

@@ -8,6 +8,11 @@ Invariants:
 - Each user holds a shared lock on the file `users` before it connects. The node removes its socket under an
   exclusive lock on that file, so a new user never reaches a node that is about to end.
 - The identity file appears only after the store is complete. A folder with it never begins empty.
+
+If a file in the folder named a port or a socket, a program that opened a copy of the folder would write into
+the original ledger. The socket is outside the folder, because its path may have only about 100 bytes, and
+programs that copy folders fail on sockets. Kernel locks count the users, because the system reuses process
+ids.
 """
 
 import os

@@ -2,6 +2,9 @@
 
 The records are numbered documents in one write-once table. A writer takes the first free number, so its
 record is refused if another writer has appended a record since the table was read.
+
+The list repeats each record in a key, because the role `auditor` sees keys and no contents. Nodes know the
+names of the list's tables, and let only administrators change them, because its records decide on deletions.
 """
 
 from __future__ import annotations

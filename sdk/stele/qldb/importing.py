@@ -1,4 +1,13 @@
-"""Check an export of Amazon QLDB, import it, and compare it with an earlier import."""
+"""Check an export of Amazon QLDB, import it, and compare it with an earlier import.
+
+- An imported block keeps the original QLDB block, without its documents, in its information. If the original
+  block were stored in a table, it could be erased.
+- Read-only transactions are imported too, because QLDB's digests cover them.
+- The client verifies QLDB's hashes, because the nodes have no digest to compare them with. A digest that you
+  have kept reveals an invented journal at any time, and resuming an import needs no local state.
+- The export's files are read twice, first to find redactions, so that redacted content never enters the
+  ledger.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,14 @@
 """Replicate PostgreSQL tables into a ledger.
 
 Checks and sets up the database, copies the rows, streams changes and repairs differences, with retries.
+
+The source runs two tasks. The watcher reads the catalogue in one statement, derives the settings from it
+(`survey`, `identities`, `reasons`), saves them in the ledger, and changes the publications. The other task
+alternates between the stream and the reconciler, which stops the stream exactly at the position of a
+snapshot.
+
+`survey` depends only on the catalogue and the former settings, so `stele source compare` and the preview use
+it too. Only the connections that `yielding` opens may lock tables.
 """
 
 from __future__ import annotations
