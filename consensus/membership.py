@@ -13,6 +13,9 @@ docs/internals/consensus.md says why that is safe.
 A standby is a learner with a permanent mark that forbids its promotion. The mark is a field that only the
 standby's row in the membership has. A membership without a standby therefore keeps the encoding that older
 members can read.
+
+Each member announces its own address. The leader records the address only after it has reached the member
+there, so a wrong setting disconnects no member.
 """
 
 from __future__ import annotations

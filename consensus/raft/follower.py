@@ -1,4 +1,10 @@
-"""Replication, the follower's side: append rules (thesis section 3.5), snapshots."""
+"""Replication, the follower's side: append rules (thesis section 3.5), snapshots.
+
+An old copy of a volume can lead a term twice, so that two entries have the same index and term. Each `Append`
+therefore has the checksum of the newest preceding entry with commands, and a follower stops at the first
+message whose checksums differ from its own. If the follower has compacted that entry, a later message or the
+seals find the difference.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""The API of one ledger. Each call is delegated to the part that does its job."""
+"""The API of one ledger. Each call is delegated to the part that does its job.
+
+The parts share one `LedgerSession` (`session.py`), which sends requests and checks checkpoints. Parts call
+each other directly, so a test that intercepts an inner step patches the part, not `Ledger`.
+"""
 
 from __future__ import annotations
 
