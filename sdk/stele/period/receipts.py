@@ -1,4 +1,10 @@
-"""Offline proof of a query over a series of ledgers, composed of single-ledger receipts. No I/O."""
+"""Offline proof of a query over a series of ledgers, composed of single-ledger receipts. No I/O.
+
+For a period that never had the table, the file has a receipt of the table's absence.
+
+The verifier checks that every period is present or has a recorded deletion, that all periods answer the same
+query, and that no answer is from before its period's end.
+"""
 
 from __future__ import annotations
 

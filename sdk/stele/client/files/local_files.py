@@ -1,4 +1,13 @@
-"""The client's side of attachments: the file that is uploaded, and the one that a download fills."""
+"""The client's side of attachments: the file that is uploaded, and the one that a download fills.
+
+An open file is read from its present position. A failed or cancelled call restores that position, and so does
+`transact` before it runs a function again. A stream that cannot seek is copied to a temporary file, which a
+repeated call with the same stream object reads, until one call succeeds. After a success, the file or stream
+is at the end of the stored part. If a later call finds no further bytes, the client logs a warning.
+
+The client reads a file again before the commit, and refuses it if the stored part has changed or was cut. It
+cannot notice a program that pauses its writing for the whole upload.
+"""
 
 from __future__ import annotations
 
