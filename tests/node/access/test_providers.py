@@ -24,6 +24,8 @@ NO_ADDRESS = {"email": None, "email_verified": None}
 COGNITO = {"aud": None, "token_use": "access", "client_id": "CLIENT_ID", **NO_ADDRESS}
 ENTRA = {"aud": "CLIENT_ID", "oid": "0a", "ver": "2.0", "email_verified": None}
 KEYCLOAK = {"aud": ["stele", "account"], "resource_access": {"stele.example.com": {"roles": ["a"]}}}
+KEYCLOAK_PROGRAM = KEYCLOAK | {"email": None, "email_verified": False}
+"""Keycloak calls the address of a service account unverified, although the account has no address."""
 BY_ADDRESS = {"oidc_name_claim": "email", "oidc_program_claim": "sub"}
 
 
@@ -75,11 +77,11 @@ def people_of(folder, settings):
             ("1", ["a"]),
         ),
         ("Keycloak", {"oidc_groups_claim": ""}, KEYCLOAK | {"groups": ["a"]}, ("1", [])),
-        ("Keycloak", {"oidc_name_claim": "email"}, KEYCLOAK | NO_ADDRESS, "needs the claim 'email'"),
-        ("Keycloak", BY_ADDRESS, KEYCLOAK | NO_ADDRESS, ("1", [])),
+        ("Keycloak", {"oidc_name_claim": "email"}, KEYCLOAK_PROGRAM, "needs the claim 'email'"),
+        ("Keycloak", BY_ADDRESS, KEYCLOAK_PROGRAM, ("1", [])),
         ("Keycloak", BY_ADDRESS, KEYCLOAK, ("ada@example.com", [])),
         ("Keycloak", BY_ADDRESS, KEYCLOAK | {"email_verified": False}, "not verified"),
-        ("Keycloak", BY_ADDRESS, KEYCLOAK | NO_ADDRESS | {"sub": "ada@example.com"}, "does not say"),
+        ("Keycloak", BY_ADDRESS, KEYCLOAK_PROGRAM | {"sub": "ada@example.com"}, "does not say"),
     ],
     ids=lambda each: str(each)[:20],
 )
