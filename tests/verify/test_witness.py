@@ -238,6 +238,23 @@ async def test_a_cosignature_may_arrive_in_pieces(records: Records) -> None:
     assert found == line
 
 
+async def test_a_witness_gets_the_logs_signatures_and_no_cosignatures(records: Records) -> None:
+    checkpoint, received = parse_checkpoint(SIZE_5, LOG), []
+    former = signed(5, SigningKey("harbour", Ed25519PrivateKey.from_private_bytes(b"f" * 32)))
+    of_the_log = SIZE_5 + former.partition("\n\n")[2]
+    replica = Cosigner("harbour/n0", Ed25519PrivateKey.from_private_bytes(b"r" * 32))
+    note = of_the_log + replica.cosign("harbour", 5, checkpoint.root, 1)
+
+    async def answer(request: web.Request) -> web.Response:
+        received.append(await request.read())
+        return web.Response(text=service(records).add_checkpoint(received[-1]))
+
+    async with serving(answer) as url, aiohttp.ClientSession() as session:
+        line = await ask_witness(session, Witness(OWN_KEY, url), note, checkpoint, None)
+    assert received == [f"old 0\n\n{of_the_log}".encode()]
+    assert parse_checkpoint(note + line, TrustPolicy.k_of_n(LOG, [OWN_KEY], 1)).size == 5
+
+
 def test_the_key_is_made_once_and_private(tmp_path: Path) -> None:
     path = tmp_path / "keys" / "witness.pem"
     made = load_or_create_key(path)

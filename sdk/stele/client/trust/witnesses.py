@@ -35,6 +35,7 @@ async def ask_witness(
     WitnessAhead, Conflict (it has cosigned a different tree), ServerFailed (it refuses, or its answer is not
     a cosignature), Unavailable.
     """
+    note = _without_cosignatures(note, checkpoint.origin)
     for _ in range(WITNESS_ATTEMPTS_MAX):
         path = await fetch(old_size, checkpoint.size) if 0 < old_size < checkpoint.size else ()
         status, media_type, answer = await _post(
@@ -58,6 +59,17 @@ async def ask_witness(
 def has_cosigned(note: str, key: VerifierKey) -> bool:
     """Whether the note has a line by this very key. Another one may have the same name."""
     return any(_is_by(key, line) for line in split_note(note)[1])
+
+
+def _without_cosignatures(note: str, origin: str) -> str:
+    """The note with only the log's signatures.
+
+    A witness ignores the others, but counts them against its limits: 16 signatures in Sigsum's parser, and
+    10 KiB in litewitness, which the ML-DSA cosignatures of three replicas can exceed.
+    """
+    text, lines = split_note(note)
+    own = [line for line in lines if parse_signature_line(line)[0] == origin]
+    return "\n".join([text, *(own or lines), ""])
 
 
 async def _post(session: aiohttp.ClientSession, witness: Witness, body: bytes) -> tuple[int, str, str]:
