@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -13,8 +12,7 @@ import pytest
 from stele.audit.journal_copy import Incoming
 from stele.verify.note import VerifierKey
 from tests.cli.conftest import Stele
-from tests.forks import stele_command
-from tests.ports import free_port
+from tests.witness_process import stele_witness
 
 
 @pytest.fixture
@@ -194,18 +192,8 @@ def test_an_audit_follows_and_resumes(stele: Stele, filled: str, policy: Path, t
 
 @pytest.fixture
 def witness(policy: Path, tmp_path: Path) -> Iterator[tuple[str, str]]:
-    """A witness of the policy's log, in a process of its own: its verifier key and URL."""
-    port = free_port()
-    command = [*stele_command(), "witness", "--name", "witness.example/w1"]
-    command += ["--logs", str(policy), "--data", str(tmp_path / "witness"), "--port", str(port)]
-    process = subprocess.Popen(command, stderr=subprocess.PIPE, text=True)
-    assert process.stderr is not None
-    key = process.stderr.readline().split()[2]
-    assert "listening" in process.stderr.readline()
-    yield key, f"http://127.0.0.1:{port}"
-    process.terminate()
-    process.wait(20)
-    process.stderr.close()
+    with stele_witness(policy, tmp_path / "witness") as running:
+        yield running
 
 
 def test_a_policy_of_ml_dsa_keys_needs_them(stele: Stele, filled: str) -> None:

@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-import http.server
 import json
 import os
 import shutil
 import subprocess
-import threading
-import urllib.request
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
 
 from tests.node.served import ServedNode
+from tests.outside.altered import altered, flip
 
 SOURCE = Path(__file__).with_name("go_reader") / "main.go"
 PACKAGES = Path("/usr/share/gocode")
@@ -74,38 +71,6 @@ def test_go_reads_the_whole_log(reader: Path, node: ServedNode) -> None:
     assert found["proofs"] == 4 * 25
 
 
-def flip(at: int) -> Callable[[bytes], bytes]:
-    return lambda body: body[:at] + bytes([body[at] ^ 1]) + body[at + 1 :]
-
-
-@contextmanager
-def altered(node: ServedNode, path: str, change: Callable[[bytes], bytes]) -> Iterator[str]:
-    """The address of a server that is the node, but for one file."""
-
-    class Liar(http.server.BaseHTTPRequestHandler):
-        def do_GET(self) -> None:
-            with urllib.request.urlopen(node.url + self.path) as answer:  # noqa: S310
-                body = answer.read()
-            if self.path.endswith(path):
-                body = change(body)
-            self.send_response(200)
-            self.send_header("Content-Length", str(len(body)))
-            self.end_headers()
-            self.wfile.write(body)
-
-        def log_message(self, format: str, *args: object) -> None:
-            """Says nothing."""
-
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Liar) as server:
-        thread = threading.Thread(target=server.serve_forever)
-        thread.start()
-        try:
-            yield f"http://127.0.0.1:{server.server_port}/v1/ledgers/outside"
-        finally:
-            server.shutdown()
-            thread.join()
-
-
 @pytest.mark.parametrize(
     ("path", "change"),
     [
@@ -124,7 +89,7 @@ def test_go_refuses_an_altered_file(
     reader: Path, node: ServedNode, path: str, change: Callable[[bytes], bytes]
 ) -> None:
     with altered(node, path, change) as url:
-        done = run(reader, url, key_of(node))
+        done = run(reader, f"{url}/v1/ledgers/outside", key_of(node))
     assert done.returncode == 1
     assert done.stdout == ""
 
@@ -132,7 +97,7 @@ def test_go_refuses_an_altered_file(
 def test_a_server_that_alters_nothing_is_believed(reader: Path, node: ServedNode) -> None:
     """The stand-in server of the test before is not what Go refuses."""
     with altered(node, "/tlog/tile/0/000", bytes) as url:
-        assert run(reader, url, key_of(node)).returncode == 0
+        assert run(reader, f"{url}/v1/ledgers/outside", key_of(node)).returncode == 0
 
 
 def test_go_refuses_another_key(reader: Path, node: ServedNode) -> None:
