@@ -160,7 +160,7 @@ def steps_of(operations: Sequence[Operation]) -> list[Step]:
     """Converts the operations of one register. Written documents are unique, so each identifies its write.
 
     An unanswered write happened if its document was read; if it was never read, it can be ignored. Unanswered
-    deletes are always uncertain. Refused operations are left out; ledger.py checks them against the journal.
+    deletes are always uncertain. Refused operations are left out; ledger.py checks that they had no effect.
     """
     seen = {_value(each.data) for each in operations if not each.writes}
     seen |= {_value(each.over) for each in operations if each.over is not None}

@@ -3,45 +3,14 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from chaos.folder import HISTORY
 from chaos.lab import namespaces
-
-FOUND_WITHIN_S = 300
-
-# How each bug is provoked, and what it breaks; any of the promises will do.
-BUGS = {
-    "acknowledge_before_sync": (
-        "power loss of all",
-        ["an acknowledged write is never lost", "a healed cluster"],
-    ),
-    "stale_read_from_old_leader": (
-        "long_isolations.toml",
-        ["a strong read is never stale", "registers are linear"],
-    ),
-    "skipped_condition_check": ("leadership transfer", ["money is neither", "registers are linear"]),
-    "lost_idempotency_record": (
-        "kill;isolate;power loss of all",
-        ["a write happens once", "a repeated request has the first answer"],
-    ),
-    "replica_skips_a_block": (
-        "leadership transfer",
-        ["a healed cluster", "journals are the same", "a node ends"],
-    ),
-    "checkpoint_over_uncommitted_block": (
-        "leadership transfer",
-        ["every pair of checkpoints", "a checkpoint is of what is committed", "every checkpoint served"],
-    ),
-    "task_left_over": ("leadership transfer", ["nothing leaks"]),
-    "commit_index_not_capped": (
-        "isolate, then kill",
-        ["no node is ever contradicted", "an acknowledged write", "a healed cluster", "a node ends"],
-    ),
-}
+from tests.chaos.planted_bugs import BUGS, SINGLE_KEY_BUGS, run
+from tests.outside.porcupine import violations
 
 pytestmark = [
     pytest.mark.slow,
@@ -49,22 +18,37 @@ pytestmark = [
 ]
 
 
-def run(bug: str, folder: Path, kinds: str, seconds: float) -> list[str]:
-    command = [sys.executable, "-m", "tests.chaos.planted_run", bug, str(folder), kinds, str(seconds), "1"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=FOUND_WITHIN_S, check=False)
-    assert done.returncode == 0, done.stderr[-4_000:]
-    return done.stdout.splitlines()
+@pytest.fixture(scope="module", params=BUGS)
+def planted(request, tmp_path_factory):
+    """A bug, the violations that its run reported, and the run's history."""
+    bug, folder = request.param, tmp_path_factory.mktemp("planted") / "run"
+    return bug, run(bug, folder, BUGS[bug][0], 30), folder / HISTORY
 
 
-@pytest.mark.parametrize("bug", BUGS)
-def test_a_planted_bug_is_found(bug: str, tmp_path: Path) -> None:
-    kinds, promises = BUGS[bug]
-    found = run(bug, tmp_path / "run", kinds, 30)
-    assert any(line.startswith(promise) for line in found for promise in promises), found
+def test_a_planted_bug_is_found(planted) -> None:
+    bug, found, _ = planted
+    assert any(line.startswith(promise) for line in found for promise in BUGS[bug][1]), found
 
 
-def test_without_a_bug_nothing_is_found(tmp_path: Path) -> None:
-    assert run("none", tmp_path / "run", "isolate;power loss of all;kill", 30) == []
+def test_porcupine_agrees(planted) -> None:
+    bug, _, history = planted
+    keys = violations(history)
+    if bug in SINGLE_KEY_BUGS:
+        assert any(SINGLE_KEY_BUGS[bug] in key for key in keys), keys
+
+
+@pytest.fixture(scope="module")
+def genuine(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("genuine") / "run"
+    return run("none", folder, "isolate;power loss of all;kill", 30), folder / HISTORY
+
+
+def test_without_a_bug_nothing_is_found(genuine) -> None:
+    assert genuine[0] == []
+
+
+def test_without_a_bug_porcupine_finds_nothing(genuine) -> None:
+    assert violations(genuine[1]) == set()
 
 
 @pytest.mark.skipif(shutil.which("gcc") is None, reason="the shim needs gcc")
