@@ -141,6 +141,11 @@ WRITTEN = [
         "has_database_privilege(current_database(), 'connect'), has_table_privilege(NULL, 'select')"
     ],
     [f"SELECT pg_get_serial_sequence(oid::regclass::text, 'n') {PUBLIC} AND relname = 'transfers'"],
+    [
+        "SELECT relname, k.*, pg_get_indexdef(oid, k.n, false), indoption[k.n - 1] & 1::smallint "
+        "FROM pg_class JOIN pg_index ON indexrelid = oid "
+        "JOIN information_schema._pg_expandarray(indkey) k ON 1 = 1 WHERE indrelid = 'transfers'::regclass"
+    ],
 ]
 # Only their columns are compared: they list sizes, or PostgreSQL's own databases, roles, types or keywords.
 OF_THE_SERVER = re.compile(

@@ -61,6 +61,9 @@ def test_the_catalogue_shows_counters_and_constraints_as_postgres_does(database)
         "WHERE table_name = 't'",
         "SELECT relname, relkind, seqtypid, seqstart, seqincrement, seqmin, seqmax, seqcache, seqcycle "
         "FROM pg_sequence JOIN pg_class ON oid = seqrelid",
+        "SELECT sequence_catalog = current_database(), sequence_schema, sequence_name, data_type, "
+        "numeric_precision, numeric_precision_radix, numeric_scale, start_value, minimum_value, "
+        "maximum_value, increment, cycle_option FROM information_schema.sequences",
         "SELECT conname, contype, conkey, condeferred, pg_get_constraintdef(oid) FROM pg_constraint "
         "WHERE conrelid = 't'::regclass",
         "SELECT constraint_name, constraint_type, is_deferrable FROM information_schema.table_constraints "

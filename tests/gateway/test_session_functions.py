@@ -29,6 +29,22 @@ def test_gateway_catalogue_and_ledger_give_the_same_values(database):
             connection.execute("SELECT now(), current_user FROM pg_am")
 
 
+def test_set_role_accepts_only_the_own_role(database):
+    with psycopg.connect(database.dsn, user="Ann", autocommit=True) as connection:
+        for rest in (
+            "ROLE 'Ann'",
+            'SESSION ROLE "Ann"',
+            "LOCAL ROLE NONE",
+            "role TO DEFAULT",
+            "role = 'Ann'",
+        ):
+            assert connection.execute(f"SET {rest}").statusmessage == "SET"
+        for role in ("Ann", "'ben'"):  # Without quotes, the name is ann.
+            with pytest.raises(psycopg.errors.FeatureNotSupported, match="another role"):
+                connection.execute(f"SET ROLE {role}")
+        assert connection.execute("SELECT current_user").fetchone() == ("Ann",)
+
+
 def test_current_user_is_the_principal_of_each_token(start_for_module):
     cluster, tokens = start_for_module(access_control=True), {}
     with BlockingClient(cluster.endpoints, token=cluster.token) as admin:

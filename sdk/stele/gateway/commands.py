@@ -142,7 +142,9 @@ def _set(words: Words) -> Command:
     if words.accept("session authorization default"):
         return _doing("SET")
     is_local = words.accept("session", "local") == "local"
-    if phrase := words.accept("role", "authorization", "session authorization", "constraints"):
+    if words.accept("role"):
+        return _set_role(words)
+    if phrase := words.accept("authorization", "session authorization", "constraints"):
         raise unsupported(f"SET {phrase.upper()}")
     if alias := words.accept(*_SET_PHRASES):
         name = _SET_PHRASES[alias]
@@ -159,6 +161,18 @@ def _set(words: Words) -> Command:
             items.append(quote_ident(item) if name == "search_path" else item)
     text = ", ".join(items) if items else None
     return _doing("SET", lambda session: session.transactions.set(name, text, is_local=is_local))
+
+
+def _set_role(words: Words) -> Command:
+    """Accept the session's own role, which Flyway sets again after each migration, as a no-op."""
+    is_default = bool(words.accept("to", "=") and words.accept("default"))
+    role = "none" if is_default else words.take("name", "quoted", "text")
+
+    def check(session: Session) -> None:
+        if role not in ("none", session.user):
+            raise unsupported("SET ROLE to another role")
+
+    return _doing("SET", check)
 
 
 def _reset(words: Words) -> Command:

@@ -21,6 +21,7 @@ from stele.gateway.catalogue.functions import SETS
 from stele.gateway.catalogue.messages import CatalogueError
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.rows import Rows
+from stele.gateway.catalogue.system_types import RECORD
 from stele.gateway.catalogue.values import UNKNOWN, Value, common_type, converted, unsupported
 from stele.query.postgres.system_relations import is_lacking
 
@@ -260,6 +261,9 @@ class Queries(Expressions):
         value = self.value(function, names)
         alias = node.args.get("alias")
         sql, columns = f"(SELECT {value.sql} AS c0)", [(name_of(alias and alias.this) or name, value.type)]
+        if value.type.startswith(RECORD):
+            sql = f"(SELECT pairs.c0.x AS c0, pairs.c0.n::INTEGER AS c1 FROM {sql} AS pairs)"  # noqa: S608
+            columns = [("x", value.type.removeprefix(RECORD)), ("n", "int4")]
         if counter := function.args.get("offset") or node.args.get("ordinality"):
             if name not in SETS:
                 raise unsupported(f"{name} WITH ORDINALITY")

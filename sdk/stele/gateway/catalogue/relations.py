@@ -113,6 +113,8 @@ referential_constraints=13339 constraint_catalog:name constraint_schema constrai
   delete_rule
 schemata=13382 catalog_name:name schema_name schema_owner default_character_set_catalog
   default_character_set_schema default_character_set_name sql_path:varchar
+sequences=13386 sequence_catalog:name sequence_schema sequence_name data_type:varchar numeric_precision:int4
+  numeric_precision_radix numeric_scale start_value:varchar minimum_value maximum_value increment cycle_option
 table_constraints=13411 constraint_catalog:name constraint_schema constraint_name table_catalog table_schema
   table_name constraint_type:varchar is_deferrable initially_deferred enforced nulls_distinct
 tables=13425 table_catalog:name table_schema table_name table_type:varchar self_referencing_column_name:name

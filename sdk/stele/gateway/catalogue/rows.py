@@ -249,6 +249,14 @@ class Rows:
             "pg_depend", classid=classes, objid=oid, refclassid=classes, refobjid=table.oid,
             refobjsubid=number, deptype="i" if column.generation else "a",
         )  # fmt: skip
+        if not column.generation:  # PostgreSQL's view omits the sequences of identity columns.
+            self._add(
+                "sequences", sequence_catalog=self.contents.database, sequence_schema="public",
+                sequence_name=name, data_type=format_type(kind, -1), numeric_precision=_BITS[kind],
+                numeric_precision_radix=2, numeric_scale=0, start_value=str(identity.start),
+                minimum_value=str(identity.least), maximum_value=str(identity.most),
+                increment=str(identity.step), cycle_option="NO",
+            )  # fmt: skip
 
     def _add_indexes(self, table: _Table) -> None:
         if table.key:
