@@ -1,4 +1,4 @@
-"""Other people's programs, at the versions that go/*/go.mod and java/*/pom.xml pin.
+"""Other people's programs, at the versions that each go.mod and pom.xml pins.
 
 `python -m tests.outside.programs [NAME…]` downloads and builds them into var/programs.
 Tests download nothing.
@@ -26,13 +26,14 @@ def program(name):
 
 
 def _sources():
-    return {
-        each.parent.name: each.parent for each in [*_HERE.glob("go/*/go.mod"), *_HERE.glob("java/*/pom.xml")]
-    }
+    pins = [*_HERE.glob("go/*/go.mod"), *_HERE.glob("java/*/pom.xml"), *ROOT.glob("examples/*/pom.xml")]
+    return {each.parent.name: each.parent for each in pins}
 
 
 def _digest(name):
-    files = sorted(each for each in _sources()[name].rglob("*") if each.is_file())
+    source = _sources()[name]
+    pattern = "*" if source.is_relative_to(_HERE) else "pom.xml"  # An example's test compiles its sources.
+    files = sorted(each for each in source.rglob(pattern) if each.is_file())
     return hashlib.sha256(b"".join(each.read_bytes() for each in files)).hexdigest()
 
 

@@ -1,0 +1,1 @@
+SET stele.commit_in_parts = on;
