@@ -47,6 +47,7 @@ class Node:
         node_id: str = "n0",
         ports: tuple[int, int] = (0, 0),
         *,
+        host: str = _HOST,
         ends_with_parent: bool = False,
     ) -> None:
         """`ports` are for HTTP and replication; 0 takes a free port.
@@ -56,8 +57,8 @@ class Node:
         self._wrapper = ("setpriv", "--pdeathsig", "KILL") if ends_with_parent else ()
         self.code, self.folder, self.log_key_file, self.id = code, folder, log_key_file, node_id
         self.data, self.log = folder / "data", folder / "node.log"
-        self._ports = [_reserved_port(each) for each in ports]
-        self.http, self.raft = (Address(_HOST, each.getsockname()[1]) for each in self._ports)
+        self._ports = [_reserved_port(host, each) for each in ports]
+        self.http, self.raft = (Address(host, each.getsockname()[1]) for each in self._ports)
         self._process: subprocess.Popen[bytes] | None = None
         self._memory_bytes = 0
         self.command_memory_bytes = 0
@@ -74,7 +75,7 @@ class Node:
 
     @property
     def peer(self) -> str:
-        return f"{self.id},zone-{self.id},{_HOST}:{self.raft.port},{self.http.url}"
+        return f"{self.id},zone-{self.id},{self.raft.host}:{self.raft.port},{self.http.url}"
 
     @property
     def is_running(self) -> bool:
@@ -100,9 +101,8 @@ class Node:
                 raise BenchmarkError(f"node {self.id} did not start: {self.log.read_text()[-1000:]}")
             await asyncio.sleep(0.05)
 
-    def launch(self, *, clock: Mapping[str, str] | None = None, **settings: object) -> None:
-        """Like `start`, without waiting."""
-        settings = {
+    def settings(self) -> dict[str, object]:
+        return {
             "node_id": self.id,
             "data_dir": str(self.data),
             "log_key_file": str(self.log_key_file),
@@ -110,20 +110,30 @@ class Node:
             "raft_port": self.raft.port,
             "peers": [self.peer],
             "insecure": True,
-        } | settings
-        file = self.folder / "steled.toml"
+        }
+
+    def write_settings(self, **settings: object) -> Path:
+        file, settings = self.folder / "steled.toml", self.settings() | settings
         file.write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in settings.items()))
+        return file
+
+    def launch(self, *, clock: Mapping[str, str] | None = None, **settings: object) -> None:
+        """Like `start`, without waiting."""
+        file = self.write_settings(**settings)
         program = ("-m", "node.cli.main") if clock is None else ("-c", _SERVE_AND_EXPIRE)
         command = [*self._wrapper, sys.executable, "-P", *program, "serve", "--config", str(file)]
         self._process = processes.start(
-            command, self.log, environment=self._environment(self.code) | {**(clock or {})}
+            command, self.log, environment=self.environment(self.code) | {**(clock or {})}
         )
+
+    async def get(self, path: str) -> tuple[int, bytes]:
+        return await ask(self.http, request("GET", path))
 
     async def is_ready(self, *, joins: bool = False) -> bool:
         """A node that `joins` need only respond. Raises BenchmarkError if the node has ended."""
         self.memory_bytes()
         try:
-            status, _ = await ask(self.http, request("GET", "/readyz"))
+            status, _ = await self.get("/readyz")
         except (ConnectionError, TimeoutError, BenchmarkError):
             return False
         return joins or status == 200
@@ -162,7 +172,7 @@ class Node:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
-            env=self._environment(code or self.code),
+            env=self.environment(code or self.code),
         )
         watching = asyncio.create_task(self._watch_memory(process))
         try:
@@ -177,7 +187,7 @@ class Node:
             raise CommandFailed(f"{errors.decode()} (exit code {process.returncode})")
         return output.decode()
 
-    def _environment(self, code: Code) -> dict[str, str]:
+    def environment(self, code: Code) -> dict[str, str]:
         """The caller's settings could name another cluster or data directory."""
         kept = {name: value for name, value in os.environ.items() if not name.startswith("STELE")}
         return kept | {"PYTHONPATH": code.python_path, "STELE_STATE_DIR": str(self.folder / "state")}
@@ -229,9 +239,9 @@ class Node:
             rested_s = rested_s + limits.REST_PERIOD_S if cores <= limits.LARGE_LEDGER_REST_CORES_MAX else 0.0
 
 
-def _reserved_port(port: int) -> socket.socket:
+def _reserved_port(host: str, port: int) -> socket.socket:
     """A socket that does not listen. The node can bind its port, but the kernel does not assign it again."""
     reserved = socket.socket()
     reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    reserved.bind((_HOST, port))
+    reserved.bind((host, port))
     return reserved

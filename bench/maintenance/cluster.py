@@ -9,7 +9,7 @@ from contextlib import ExitStack, asynccontextmanager, suppress
 from pathlib import Path
 
 from bench import bulk, limits, processes
-from bench.connection import Address, BenchmarkError, ask, request
+from bench.connection import Address, BenchmarkError
 from bench.documents import DOCUMENT, OWN_KEY
 from bench.large_ledger.nodes import Code, Node
 from bench.large_ledger.stores import LOG_KEY, new_log_key, sync
@@ -119,47 +119,46 @@ class Cluster:
 
 async def metric(node: Node, name: str) -> float:
     """The value of a metric without labels. Raises BenchmarkError and OSError."""
-    status, body = await ask(node.http, request("GET", "/metrics"))
+    status, body = await node.get("/metrics")
     for line in body.decode().splitlines():
         if line.startswith(f"{name} "):
             return float(line.split()[1])
     raise BenchmarkError(f"node {node.id} does not report {name} (status {status})")
 
 
-async def fill(
-    code: Code,
-    documents: int,
-    kept: Path,
-    scratch: Path,
-    wait_s: float,
-    *,
-    loaded: int = 0,
-    port: int | None = None,
-) -> None:
-    """Create the folder `kept`. The clocks are two days behind, so that the documents can expire later.
-
-    The table LOADED gets `loaded` further documents. `port` is the first of the nodes' ports.
-    """
+def past_clock(scratch: Path) -> Mapping[str, str]:
+    """The environment of a clock that is two days behind, so that documents can expire later."""
     library = shim.build(scratch)
     if library is None:
         raise BenchmarkError("the fill sets the nodes' clocks with a library, and needs gcc: install it")
     clock = Clock(library, scratch / "clock")
     clock.set(-_AGE_S)
+    return clock.environment
+
+
+async def populate(cluster: Cluster, clock: Mapping[str, str], documents: int, loaded: int = 0) -> None:
+    """Start empty nodes, fill and stop them. The table LOADED gets `loaded` further documents."""
+    await cluster.start(*cluster.nodes, clock=clock)
+    await cluster.client.create_ledger(LEDGER)
+    for table in (FILLED, LOADED, WRITTEN):
+        await cluster.ledger.create_table(table)
+    for first in range(0, documents, limits.MAINTENANCE_FILL_STREAM_DOCUMENTS):
+        await cluster.load(FILLED, min(limits.MAINTENANCE_FILL_STREAM_DOCUMENTS, documents - first))
+    if loaded:
+        await cluster.load(LOADED, loaded)
+    await cluster.until_back(*cluster.nodes)
+    await cluster.rest()
+    await cluster.stop(*cluster.nodes)
+
+
+async def fill(code: Code, documents: int, kept: Path, scratch: Path, wait_s: float) -> None:
+    """Create the folder `kept`."""
+    clock = past_clock(scratch)
     folder = Path(tempfile.mkdtemp(dir=scratch))
     new_log_key(folder)
-    (folder / _FIRST_PORT).write_text(str(port or processes.free_ports(*range(2 * NODES))))
+    (folder / _FIRST_PORT).write_text(str(processes.free_ports(*range(2 * NODES))))
     async with opened(code, folder, wait_s) as cluster:
-        await cluster.start(*cluster.nodes, clock=clock.environment)
-        await cluster.client.create_ledger(LEDGER)
-        for table in (FILLED, LOADED, WRITTEN):
-            await cluster.ledger.create_table(table)
-        for first in range(0, documents, limits.MAINTENANCE_FILL_STREAM_DOCUMENTS):
-            await cluster.load(FILLED, min(limits.MAINTENANCE_FILL_STREAM_DOCUMENTS, documents - first))
-        if loaded:
-            await cluster.load(LOADED, loaded)
-        await cluster.until_back(*cluster.nodes)
-        await cluster.rest()
-        await cluster.stop(*cluster.nodes)
+        await populate(cluster, clock, documents)
     sync(folder)
     await asyncio.to_thread(folder.rename, kept)
 

@@ -1,8 +1,10 @@
 """A long, steady load on three full nodes, through maintenance, failovers and upgrades.
 
-The soak fills three nodes of the previous release with a million documents. For an hour, one client then puts
-200 new documents a second, and another verifies reads under a trust policy. On two cores, the fill and the
-final verification add up to an hour.
+The soak fills three nodes of the previous release with a million documents. They have the settings of
+`steled init`, with TLS and access control. For an hour, one client then puts 200 payments a second, each with
+an idempotency key, into a declared table with a provable index. Another client verifies payments and the sums
+of accounts under a trust policy. These clients have only the roles `writer` and `reader` on that table, and
+the archiver has only `backup`. On two cores, the fill and the final verification add up to an hour.
 
 In the first quarter, the cluster is upgraded, returned to the previous release with `steled downgrade`, and
 upgraded again. After that, an archiver runs, and one node is never restarted. The schedule in steps.py also
@@ -14,11 +16,13 @@ step. It exits with 1 unless all of these conditions hold:
 - The journal has each acknowledged write once, and agrees with the checkpoints that were saved after each
   step. It lacks the erased and expired contents.
 - The restore lacks at most the last five seconds of acknowledged writes, and has each earlier write once.
+- In the cluster and in the restore, each account's proved count and sum match the journal's rows.
 - No more than five seconds passed without an acknowledged write.
 - `fsck` finds no damage, and memory and threads stay within the bounds of the chaos tests.
 
-The page lists the failures, and has charts of latency, memory, descriptors and disk. It also says whether
-each resource levels off, which does not affect the exit code. After a failure, the stores and logs stay in
+The page has the longest pause and the slowest put until the second upgrade has ended, and those afterwards.
+It lists the failures, and has charts of latency, memory, descriptors and disk. It also says whether each
+resource levels off, which does not affect the exit code. After a failure, the stores and logs stay in
 `var/soak-*`. The nightly workflow keeps the page as the artifact `soak`. The run also prints a summary, which
 replaces the section "Soak test" of docs/concepts/performance.md at a release.
 """

@@ -8,6 +8,7 @@ import msgspec
 from bench import limits
 from bench.documents import key
 from bench.maintenance.cluster import loaded_document
+from bench.soak.payments import Sums, add
 from bench.soak.record import Record
 from chaos.checkers import leaks, ledger
 from chaos.checkers.anomaly import Anomaly
@@ -34,6 +35,8 @@ def check_service(history: Sequence[Operation], record: Record) -> Iterator[Anom
     yield from (Anomaly("every put succeeds", each.error) for each in history if each.outcome != "ok")
     if not record.verified_reads:
         yield Anomaly("reads are verified", "none was")
+    if not record.proved_sums:
+        yield Anomaly("sums are proved", "none was")
 
 
 def check_writes(history: Sequence[Operation], revisions: Iterable[Revision]) -> list[Anomaly]:
@@ -58,6 +61,19 @@ def check_restore(
     yield from (
         Anomaly(f"in the restore, {each.promise}", each.what) for each in check_writes(puts, restored)
     )
+
+
+def check_sums(name: str, proved: Sums, revisions: Iterable[Revision]) -> list[Anomaly]:
+    """The proved sums of each account must be those of the journal's rows."""
+    rows: Sums = {}
+    for revision in revisions:
+        if revision.data is not None:
+            add(rows, revision.data)
+    for each in sorted(proved.keys() | rows.keys()):
+        if proved.get(each) != rows.get(each):
+            what = f"{each} has {proved.get(each)} instead of {rows.get(each)}"
+            return [Anomaly(f"{name} match the journal", what)]
+    return []
 
 
 def check_filled(revisions: Iterable[Revision], documents: int, erased_keys: set[str]) -> list[Anomaly]:

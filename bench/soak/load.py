@@ -4,20 +4,22 @@ import asyncio
 import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
+from decimal import Decimal
 from functools import partial
-from itertools import count
+from itertools import count, cycle
 from pathlib import Path
 from time import monotonic_ns
 
 from bench import limits
 from bench.connection import BenchmarkError
 from bench.large_ledger.nodes import Node
-from bench.maintenance.cluster import LEDGER, WRITTEN
+from bench.maintenance.cluster import LEDGER
 from bench.maintenance.writer import Writes, write_steadily
+from bench.payments.workload import TABLE, Payment
+from bench.soak.payments import Sums, add, proved_sums, stored
 from bench.soak.record import Record, Usage
 from bench.soak.steps import Soak
 from chaos.checkers import leaks
-from chaos.filling import document
 from chaos.history import HistoryFile, Operation, Write
 from stele.client import Client, SteleError, TrustPolicy
 
@@ -28,23 +30,27 @@ INTERRUPTED = "the put was open when all nodes were lost"
 async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
     """Keep the cluster under load meanwhile, and append each put to the file."""
     record, stopped, numbers, acknowledged = soak.record, asyncio.Event(), count(), list[int]()
-    connect = partial(
-        Client, [each.http.url for each in soak.cluster.nodes], timeout_s=limits.ANSWER_TIMEOUT_S
-    )
+    sent_sums: Sums = {}
+    acknowledged_sums: Sums = {}
+    endpoints = [each.http.url for each in soak.cluster.nodes]
+    connect = partial(Client, endpoints, tls=soak.spared.http.tls, timeout_s=limits.ANSWER_TIMEOUT_S)
 
     async def put() -> None:
-        number = next(numbers)
-        key, data = document(number)
+        payment = Payment.of(next(numbers))
+        key, data = payment.key, stored(payment)
+        add(sent_sums, data)
         ended = partial(
             Operation,
             client=0,
             kind="put",
             ledger=LEDGER,
-            writes=(Write(WRITTEN, key, data),),
+            writes=(Write(TABLE, key, data),),
             invoked_ns=monotonic_ns(),
         )
         try:
-            written = await writer.ledger(LEDGER).put(WRITTEN, key, data)
+            written = await writer.ledger(LEDGER).put(
+                TABLE, key, payment.document(), idempotency_key=payment.idempotency_key
+            )
         except (SteleError, OSError) as error:
             history.add(ended(completed_ns=monotonic_ns(), outcome="unknown", error=repr(error)))
         except asyncio.CancelledError:
@@ -52,18 +58,30 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             raise
         else:
             history.add(ended(completed_ns=monotonic_ns(), outcome="ok", seq=written.seq))
-            acknowledged.append(number)
+            acknowledged.append(payment.number)
+            add(acknowledged_sums, data)
+
+    async def verify_document(payment: Payment) -> None:
+        if (await reader.ledger(LEDGER).get(TABLE, payment.key, verify=True)).data != stored(payment):
+            raise BenchmarkError(f"{payment.key} differs from what was written")
+        record.verified_reads += 1
+
+    async def verify_sum(payment: Payment) -> None:
+        account = str(payment.document()["account"])
+        least = acknowledged_sums[account]
+        proved = (await proved_sums(reader.ledger(LEDGER), account)).get(account, (0, Decimal()))
+        most = sent_sums[account]  # No amount is negative.
+        if not (least[0] <= proved[0] <= most[0] and least[1] <= proved[1] <= most[1]):
+            raise BenchmarkError(f"{account} has {proved}, which is not between {least} and {most}")
+        record.proved_sums += 1
 
     async def read() -> None:
-        chance, ledger = random.Random(1), reader.ledger(LEDGER)
+        chance, reads = random.Random(1), cycle((verify_document, verify_sum))
         while not stopped.is_set():
             await asyncio.sleep(limits.SOAK_READ_PERIOD_S)
             if acknowledged:
-                key, data = document(chance.choice(acknowledged))
                 with record.attempt("a verified read"):
-                    if (await ledger.get(WRITTEN, key, verify=True)).data != data:
-                        raise BenchmarkError(f"{key} differs from what was written")
-                    record.verified_reads += 1
+                    await next(reads)(Payment.of(chance.choice(acknowledged)))
 
     async def sample() -> None:
         while not stopped.is_set():
@@ -75,8 +93,8 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
     trust = TrustPolicy.parse(soak.policy.read_text())
     with closing(HistoryFile(history_file)) as history:
         async with (
-            connect(batch_writes=False) as writer,
-            connect(trust=trust) as reader,
+            connect(token=await soak.token("writer", LEDGER, TABLE), batch_writes=False) as writer,
+            connect(token=await soak.token("reader", LEDGER, TABLE), trust=trust, typed=False) as reader,
             asyncio.TaskGroup() as tasks,
         ):
             record.began_ns = monotonic_ns()

@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from math import inf
 
 from bench import limits
 from bench.connection import Measurement
@@ -27,7 +28,7 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
     """
     failures = Counter(" ".join(str(each).replace("`", "'").split()) for each in record.failures)
     gaps = list(gaps_s(history, record))
-    summary = _summary(plan, notes, record, history, max(length_s for _, length_s in gaps))
+    summary = _summary(plan, notes, record, history, gaps)
     lines = [
         "# Soak test\n",
         *summary,
@@ -64,30 +65,55 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
 
 
 def _summary(
-    plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Operation], pause_s: float
+    plan: Plan,
+    notes: Sequence[str],
+    record: Record,
+    history: Sequence[Operation],
+    gaps: Sequence[tuple[float, float]],
 ) -> list[str]:
     options = f"--documents {plan.documents} --minutes {plan.minutes:g} --rate-per-s {plan.rate_per_s:g}"
-    slowest_s = max((each.completed_ns - each.invoked_ns for each in history), default=0) / 1e9
     return [
         f"Three nodes with {plan.documents:,} documents ran under a steady load",
         f"for {record.elapsed_s / 60:.1f} minutes.",
         "**The run failed.**"
         if record.failures
         else "**The run passed.** The journal verified, and has each acknowledged write once.",
-        f"The nodes acknowledged {sum(each.outcome == 'ok' for each in history):,} of {len(history):,} puts,",
-        f"and a client verified {record.verified_reads:,} reads under a trust policy.",
-        f"The longest pause of writes was {pause_s:.1f} seconds,",
-        f"and the slowest put took {slowest_s:.1f} seconds.",
+        f"The nodes acknowledged {sum(each.outcome == 'ok' for each in history):,} of {len(history):,} puts",
+        "of payments into a table with a provable index.",
+        f"A client verified {record.verified_reads:,} reads and {record.proved_sums:,} sums",
+        "under a trust policy.",
         "In the end, all nodes and the archiver were killed under load."
         if record.lost_s is not None
         else "The run ended before the planned loss of all nodes.",
         f"The restore from the archive lacked {record.lacking_s:.1f} seconds of acknowledged writes."
         if record.lacking_s is not None
         else "The archive was not restored.",
-        "Nodes and clients shared one machine, without TLS or access control.\n",
+        "Nodes and clients shared one machine, with TLS and access control.\n",
+        *_parts(record, history, gaps),
         *(f"- {each}" for each in notes),
         f'- Command: `make soak SOAK="{options} --previous {plan.previous}"`',
     ]
+
+
+def _parts(
+    record: Record, history: Sequence[Operation], gaps: Sequence[tuple[float, float]]
+) -> Iterator[str]:
+    """A table of the run's two parts. Pauses and puts count where they began."""
+    upgraded_s = max((each.ended_s for each in record.events if each.name == "upgrade"), default=inf)
+    puts = [(record.at_s(each.invoked_ns), (each.completed_ns - each.invoked_ns) / 1e9) for each in history]
+    yield "| part | minutes | longest pause of writes, s | slowest put, s |\n|:--|--:|--:|--:|"
+    for name, from_s, to_s in (
+        ("upgrade, return and second upgrade", 0, upgraded_s),
+        ("afterwards", upgraded_s, inf),
+    ):
+        if from_s <= record.elapsed_s:
+            pause_s, put_s = (
+                max((took_s for at_s, took_s in each if from_s <= at_s < to_s), default=0)
+                for each in (gaps, puts)
+            )
+            minutes = (min(to_s, record.elapsed_s) - from_s) / 60
+            yield f"| {name} | {minutes:.1f} | {pause_s:.1f} | {put_s:.1f} |"
+    yield ""
 
 
 def growth(usage: Sequence[Usage]) -> Iterator[str]:

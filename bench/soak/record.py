@@ -50,6 +50,7 @@ class Record:
     began_ns: int = field(default_factory=monotonic_ns)
     elapsed_s: float = 0.0
     verified_reads: int = 0
+    proved_sums: int = 0
     lost_s: float | None = None
     """When all nodes and the archiver were killed."""
     lacking_s: float | None = None

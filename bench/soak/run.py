@@ -12,11 +12,14 @@ from pathlib import Path
 from bench import limits
 from bench.connection import BenchmarkError
 from bench.large_ledger.run import code_of
-from bench.maintenance.cluster import FILLED, LEDGER, LOADED, WRITTEN, fill, opened
+from bench.large_ledger.stores import sync
+from bench.maintenance.cluster import FILLED, LEDGER, LOADED, past_clock, populate
+from bench.payments.workload import DEFINITIONS, TABLE
 from bench.report import machine
-from bench.soak import judge, load, page
+from bench.soak import judge, load, page, secured
+from bench.soak.payments import Sums
 from bench.soak.record import Event, Plan, Record
-from bench.soak.steps import SCHEDULE, Soak, lose_all, restore
+from bench.soak.steps import SCHEDULE, Soak, all_sums, lose_all, restore
 from chaos.checkers import replicas
 from chaos.checkers.anomaly import Anomaly, verdict
 from chaos.history import read_history
@@ -38,27 +41,42 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
         builds.compile_packages(code.python_path)
     stores = folder / "cluster"
     expiring = int(plan.documents * limits.SOAK_EXPIRING_SHARE)
+    sums: Sums = {}
+    restored_sums: Sums = {}
     with record.attempt("the run"), ExitStack() as added:
         report(f"filling {stores}")
-        await fill(previous, plan.documents, stores, folder, plan.wait_s, loaded=expiring, port=plan.port)
-        async with opened(previous, stores, plan.wait_s) as cluster:
+        clock = past_clock(folder)
+        async with secured.created(previous, stores, plan, clock) as cluster:
+            await populate(cluster, clock, plan.documents, expiring)
+            sync(stores)
             soak = Soak(plan, record, cluster, previous, current._replace(name=commit), added)
             await cluster.start(*cluster.nodes)
+            for statement in DEFINITIONS:
+                await cluster.ledger.query(statement)
             await soak.stele("policy", "make", LEDGER, "-o", soak.policy)
             async with load.running(soak, folder / _HISTORY):
                 await _play(soak, report)
                 lose_all(soak)
             report("all nodes are lost; restoring the archive")
             with record.attempt("the restore"):
-                await restore(soak, folder / _RESTORED)
+                restored_sums = await restore(soak, folder / _RESTORED)
             # The old stores must still have every acknowledged write, including those that the restore lacks.
             await cluster.start(*cluster.nodes)
+            with record.attempt("the proof of the sums"):
+                sums = await all_sums(soak.spared, soak.policy)
             await _audit(soak, folder / _EXPORT, report)
     history, export = list(read_history(folder / _HISTORY)), folder / _EXPORT
     ended = [each for each in history if each.error != load.INTERRUPTED]
     restored = partial(replicas.revisions_of, folder / _RESTORED)
     record.failures += [
-        *verdict("the puts", lambda: judge.check_writes(history, replicas.revisions_of(export, WRITTEN))),
+        *verdict("the puts", lambda: judge.check_writes(history, replicas.revisions_of(export, TABLE))),
+        *verdict(
+            "the sums",
+            lambda: judge.check_sums("the proved sums", sums, replicas.revisions_of(export, TABLE)),
+        ),
+        *verdict(
+            "the restored sums", lambda: judge.check_sums("the restored sums", restored_sums, restored(TABLE))
+        ),
         *verdict(
             "the fill",
             lambda: judge.check_filled(
@@ -66,7 +84,7 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
             ),
         ),
         *verdict("the expiry", lambda: judge.check_expired(replicas.revisions_of(export, LOADED), expiring)),
-        *verdict("the restored puts", lambda: judge.check_restore(history, restored(WRITTEN), record)),
+        *verdict("the restored puts", lambda: judge.check_restore(history, restored(TABLE), record)),
         *verdict(
             "the restored fill",
             lambda: judge.check_filled(restored(FILLED), plan.documents, record.erased_keys),

@@ -1,15 +1,16 @@
 """What happens to the cluster during a soak. Each step returns its result in words, or raises."""
 
 import asyncio
-import os
 import random
 import signal
 import sys
 from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from subprocess import Popen
+from typing import cast
 
 from bench import limits, processes
 from bench.connection import BenchmarkError
@@ -18,10 +19,14 @@ from bench.large_ledger.nodes import Code, Node
 from bench.maintenance.cluster import FILLED, LEDGER, LOADED, Cluster, until
 from bench.maintenance.members import join
 from bench.maintenance.upkeep import until_complete
+from bench.soak.payments import Sums, proved_sums
 from bench.soak.record import Plan, Record
+from bench.soak.secured import SecuredNode, init
 from bench.stele import NODES
 from chaos.checkers.anomaly import Anomaly
 from chaos.lab.archive import restorable_index
+from stele.client import TrustPolicy
+from stele.wire.access import Role
 
 
 @dataclass
@@ -37,9 +42,9 @@ class Soak:
     archiver: Popen[bytes] | None = None
 
     @property
-    def spared(self) -> Node:
+    def spared(self) -> SecuredNode:
         """The node that only upgrades restart, so that a leak has time to show."""
-        return self.cluster.nodes[0]
+        return cast(SecuredNode, self.cluster.nodes[0])
 
     @property
     def policy(self) -> Path:
@@ -52,6 +57,12 @@ class Soak:
     @property
     def archive(self) -> Path:
         return self.cluster.folder / "archive"
+
+    async def token(self, role: Role, ledger: str | None = None, table: str | None = None) -> str:
+        """A token of a new principal that has only this role."""
+        client = self.cluster.client
+        await client.add_grant(role, role, ledger=ledger, table=table)
+        return await client.create_token(role, datetime.now(UTC) + timedelta(days=90))
 
     async def stop(self, *nodes: Node) -> None:
         """Stop nodes, and record a failure for each node that crashed or had to be killed."""
@@ -106,8 +117,11 @@ async def backup(soak: Soak) -> str:
 
 async def start_of_archiver(soak: Soak) -> str:
     folder, endpoints = soak.cluster.folder, ",".join(each.http.url for each in soak.cluster.nodes)
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("STELE")}
-    environment |= {"STELE_ENDPOINTS": endpoints, "STELE_STATE_DIR": str(folder / "archiver-state")}
+    environment = soak.spared.environment(soak.current) | {
+        "STELE_ENDPOINTS": endpoints,
+        "STELE_STATE_DIR": str(folder / "archiver-state"),
+        "STELE_TOKEN": await soak.token("backup"),
+    }
     command = [sys.executable, "-P", "-m", "stele.cli", "backup", "follow", str(soak.archive)]
     log = folder / "archiver.log"
     soak.archiver = process = processes.start(command, log, soak.current.python_path, environment=environment)
@@ -133,26 +147,22 @@ def lose_all(soak: Soak) -> None:
         node.stop(signal.SIGKILL)
 
 
-async def restore(soak: Soak, export: Path) -> None:
-    """Make a new cluster from the archive, the policy and the log key, and export its ledger."""
-    timeout_s = limits.SOAK_COMMAND_TIMEOUT_S
-    with Node(soak.current, soak.cluster.folder / "restored", soak.spared.log_key_file, "restored") as node:
-        await node.command(
-            *("node.cli.main", "restore", soak.archive, "--policy", soak.policy, "--reason", "soak"),
-            *("--node-id", node.id, "--data-dir", node.data, "--log-key-file", node.log_key_file),
-            *(
-                "--peers",
-                node.peer,
-                "--http-port",
-                node.http.port,
-                "--raft-port",
-                node.raft.port,
-                "--insecure",
-            ),
-            timeout_s=timeout_s,
-        )
+async def restore(soak: Soak, export: Path) -> Sums:
+    """Restore a new node from the archive, export its ledger, and prove its sums."""
+    timeout_s, files = limits.SOAK_COMMAND_TIMEOUT_S, soak.cluster.folder / "init-restored"
+    await init(soak.current, files, [NODES + 1], "--log-key", soak.spared.log_key_file)
+    with SecuredNode(soak.current, files, NODES + 1, soak.spared.token) as node:
+        options = ("--config", node.write_settings(), "--policy", soak.policy, "--reason", "soak")
+        await node.command("node.cli.main", "restore", soak.archive, *options, timeout_s=timeout_s)
         await node.start()
         await node.stele("export", LEDGER, "-o", export, timeout_s=timeout_s)
+        await node.stele("policy", "make", LEDGER, "-o", node.folder / "policy")
+        return await all_sums(node, node.folder / "policy")
+
+
+async def all_sums(node: Node, policy: Path) -> Sums:
+    async with node.client(TrustPolicy.parse(await asyncio.to_thread(policy.read_text))) as client:
+        return await proved_sums(client.ledger(LEDGER))
 
 
 async def erasure(soak: Soak) -> str:
@@ -181,16 +191,15 @@ async def expiry(soak: Soak) -> str:
 
 
 async def replacement(soak: Soak) -> str:
-    cluster, old, name = soak.cluster, soak.cluster.nodes[-1], f"n{NODES}"
-    port = soak.plan.port
-    ports = (port + 2 * NODES, port + 2 * NODES + 1) if port else (0, 0)
-    new = soak.added.enter_context(Node(old.code, cluster.folder / name, old.log_key_file, name, ports))
+    cluster, old, files = soak.cluster, soak.cluster.nodes[-1], soak.spared.files
+    await init(old.code, files, [NODES])
+    new = soak.added.enter_context(SecuredNode(old.code, files, NODES, soak.spared.token, soak.plan.port))
     await join(cluster, new)
     await cluster.client.remove_member(old.id)
     cluster.nodes.remove(old)
     await soak.stop(old)
     await soak.stele("policy", "update", soak.policy, "-o", soak.policy)
-    return f"{name} replaced {old.id}"
+    return f"{new.id} replaced {old.id}"
 
 
 async def handover(soak: Soak) -> str:

@@ -1,10 +1,12 @@
 """The soak hides no lost write, repeated write, long pause or failed step."""
 
 from contextlib import ExitStack
+from decimal import Decimal
 from unittest.mock import AsyncMock, Mock
 from xml.etree import ElementTree
 
 import pytest
+from msgspec.structs import replace
 
 from bench import limits
 from bench.connection import BenchmarkError
@@ -79,6 +81,21 @@ def test_filled_documents_stay_unless_they_are_erased(numbers, failures):
     assert len(judge.check_filled(revisions, 3, {key(1)})) == failures
 
 
+@pytest.mark.parametrize(
+    ("proved", "failures"),
+    [
+        ({"a": (2, Decimal("0.3"))}, 0),
+        ({"a": (2, Decimal("0.31"))}, 1),
+        ({"a": (1, Decimal("0.3"))}, 1),
+        ({"a": (2, Decimal("0.3")), "b": (1, Decimal())}, 1),
+        ({}, 1),
+    ],
+)
+def test_proved_sums_must_match_the_journal(proved, failures):
+    rows = [stored(1)._replace(data={"account": "a", "amount": each}) for each in ("0.10", "0.20")]
+    assert len(judge.check_sums("the sums", proved, rows)) == failures
+
+
 def test_a_filled_document_must_keep_its_contents():
     assert judge.check_filled([stored(0)._replace(data=loaded_document(key(1)))], 1, set())
 
@@ -95,13 +112,20 @@ def test_a_run_without_samples_has_not_shown_that_nothing_leaks():
 
 @pytest.mark.parametrize(("seconds", "pauses"), [([5], 0), ([2, 8], 1), ([6], 1), ([4], 1), ([], 1)])
 def test_a_long_pause_is_found_anywhere_in_the_run(seconds, pauses):
-    found = judge.check_service([*map(put, seconds)], Record(began_ns=0, elapsed_s=10, verified_reads=1))
+    found = judge.check_service(
+        [*map(put, seconds)], Record(began_ns=0, elapsed_s=10, verified_reads=1, proved_sums=1)
+    )
     assert promises(found) == ["writes pause only briefly"] * pauses
 
 
 def test_a_failed_put_does_not_end_a_pause():
     found = judge.check_service([put(5, "unknown")], Record(began_ns=0, elapsed_s=10))
-    assert promises(found) == ["writes pause only briefly", "every put succeeds", "reads are verified"]
+    assert promises(found) == [
+        "writes pause only briefly",
+        "every put succeeds",
+        "reads are verified",
+        "sums are proved",
+    ]
 
 
 def test_growing_descriptors_do_not_level_off():
@@ -142,6 +166,20 @@ def test_the_section_for_the_manual_has_the_longest_of_each_event(tmp_path):
     history = [put(each) for each in (1, 2, 3, 4, 8, 9)]
     section = page.write(tiny(tmp_path), [], Record(began_ns=0, elapsed_s=10, events=events), history)
     assert [each for each in section.splitlines() if "backup" in each] == ["| backup | 2.3 | 4.00 |"]
+
+
+def test_the_upgrades_are_reported_apart_from_the_rest(tmp_path):
+    events = [Event("upgrade", 1, 2, ""), Event("rollback", 3, 4, ""), Event("upgrade", 5, 6, "")]
+    history = [
+        *map(put, (1, 5, 11)),
+        replace(put(9), invoked_ns=55 * 10**8),
+        replace(put(10), invoked_ns=8 * 10**9),
+    ]
+    plan = tiny(tmp_path)
+    section = page.write(plan, [], Record(began_ns=0, elapsed_s=12, events=events), history)
+    rows = "| upgrade, return and second upgrade | 0.1 | 4.0 | 3.5 |\n| afterwards | 0.1 | 1.0 | 2.0 |\n"
+    assert rows in section
+    assert rows in plan.output.read_text()
 
 
 @pytest.mark.parametrize(("step", "name"), [(steps.upgrade, "new"), (steps.rollback, "old")])
@@ -190,7 +228,7 @@ async def test_the_findings_of_each_checker_reach_the_page(tmp_path, monkeypatch
     monkeypatch.setattr(run, "machine", Mock(return_value=[]))
     monkeypatch.setattr(run, "_commit", Mock(return_value="new"))
     monkeypatch.setattr(run, "code_of", Mock(return_value=(Code("old", str(tmp_path)), tmp_path)))
-    monkeypatch.setattr(run, "fill", AsyncMock(side_effect=OSError("no cluster")))
+    monkeypatch.setattr(run, "past_clock", Mock(side_effect=OSError("no cluster")))
     plan = tiny(tmp_path)
     with pytest.raises(BenchmarkError):
         await run.run(plan, tmp_path, print)
