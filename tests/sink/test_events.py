@@ -10,7 +10,7 @@ from unittest.mock import patch
 from urllib.request import urlopen
 
 import pytest
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from prometheus_client.parser import text_string_to_metric_families
 from standardwebhooks.webhooks import Webhook
 
@@ -158,8 +158,32 @@ def mock_brokers():
     del owner
 
 
+class LimitedProducer(Producer):
+    """Adds a broker's size limit, which the mock cluster lacks. It ignores compression.
+
+    As Apache Kafka does, it stores the messages behind a refused one unless it has acknowledged any before.
+    """
+
+    size_bytes_max = 1_048_588
+    _is_known = _has_gap = False
+
+    def produce(self, topic, value, key, *, headers, on_delivery):
+        def note(error, message):
+            self._is_known = True
+            on_delivery(error, message)
+
+        if len(value) > self.size_bytes_max:
+            self._has_gap = True
+            on_delivery(KafkaError(KafkaError.MSG_SIZE_TOO_LARGE), None)
+        elif self._has_gap and self._is_known:
+            on_delivery(KafkaError(KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER), None)
+        else:
+            super().produce(topic, value, key, headers=headers, on_delivery=note)
+
+
 @pytest.fixture
-def brokers():
+def brokers(monkeypatch):
+    monkeypatch.setattr("stele.sink.kafka.Producer", LimitedProducer)
     with mock_brokers() as addresses:
         yield addresses
 
@@ -197,16 +221,42 @@ def test_kafka_gets_every_event_in_order_after_an_outage(books, brokers, tmp_pat
     )
 
 
-def test_a_message_that_is_too_large_stops_the_sink(books, brokers, tmp_path):
-    books.put("postings", "k", {"note": "x" * 1_040_000})
+def test_a_message_that_is_too_large_stops_the_sink(books, brokers, tmp_path, monkeypatch):
+    books.put("postings", "k", {"note": "x" * 1_048_500})
     books.put("postings", "k", {})
     assert to_kafka(books, brokers, tmp_path, "acks=0") == 1
     assert to_kafka(books, brokers, tmp_path, "transactional.id=x") == 1
     assert to_kafka(books, brokers, tmp_path, "no.such.property=1") == 1
     assert to_kafka(books, brokers, tmp_path, "# Small\nmessage.max.bytes = 2000") == 4
+    assert to_kafka(books, brokers, tmp_path) == 4
+    monkeypatch.setattr(LimitedProducer, "size_bytes_max", 2 << 20)
     assert to_kafka(books, brokers, tmp_path, "acks=-1") == 0
     found = [json.loads(each.value())["data"] for each in consumed(brokers)]
     assert [each["version"] for each in found if each["key"] == "k"] == [0, 1]
+
+
+@pytest.mark.parametrize("policy", ["compact", "compact,delete", "delete", None])
+def test_the_current_document_follows_an_erasure_on_a_compacted_topic(
+    books, brokers, tmp_path, monkeypatch, caplog, policy
+):
+    if policy:  # The mock cluster does not describe topics.
+        monkeypatch.setattr("stele.sink.kafka.KafkaDestination._cleanup_policy", lambda _: policy)
+    for key in 2 * ["kept", "rewritten", "deleted", "erased"]:
+        books.put("postings", key, {})
+    books.delete("postings", "deleted")
+    for key in ("kept", "rewritten", "deleted"):
+        books.erase("postings", key, [0], reason="asked")
+    books.erase("postings", "erased", "all", reason="asked")
+    books.put("postings", "rewritten", {})
+    assert to_kafka(books, brokers, tmp_path) == 0
+    events = [json.loads(each.value()) for each in consumed(brokers)]
+    repeated = [each for number, each in enumerate(events) if each in events[:number]]
+    if "compact" in (policy or ""):
+        assert repeated == [each for each in events if each["data"]["key"] == "kept"][-1:]
+        assert repeated[0]["data"]["version"] == 1
+    else:
+        assert not repeated
+    assert ("DescribeConfigs" in caplog.text) == (policy is None)
 
 
 def test_a_webhook_goes_through_the_proxy_and_keeps_its_password(books, receiver, tmp_path):

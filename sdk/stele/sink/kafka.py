@@ -5,24 +5,34 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from time import monotonic
+from typing import Any
 
-from confluent_kafka import KafkaError, KafkaException, Producer
+from confluent_kafka import KafkaError, KafkaException, Message, Producer
+from confluent_kafka.admin import (  # type: ignore[attr-defined]
+    AdminClient,
+    ClusterMetadata,
+    ConfigResource,
+    ResourceType,
+)
 
-from stele.client import Invalid, Ledger, SteleError
+from stele.client import Gone, Invalid, Ledger, NotFound, SteleError
+from stele.client.models import ErasedVersions
+from stele.rules.system import SYSTEM_TABLES
 from stele.sink.changes import RawChange
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationDown, DestinationRefused
 from stele.sink.events import Event, events_of
 from stele.sink.position_file import PositionFile
 
+_MESSAGE_SIZE_BYTES_MAX = 2 << 20
 _DEFAULTS = {
     "client.id": "stele-sink",
     "compression.type": "lz4",
-    "message.max.bytes": str(2 << 20),
+    "message.max.bytes": str(_MESSAGE_SIZE_BYTES_MAX),
     "partitioner": "murmur2_random",  # As Java's producer.
 }
 _REQUIRED = {
@@ -36,14 +46,20 @@ _REQUIRED = {
 
 BATCH_TIMEOUT_S = 30.0
 
-_LASTING = (
-    KafkaError.MSG_SIZE_TOO_LARGE,
-    KafkaError.RECORD_LIST_TOO_LARGE,
-    KafkaError.INVALID_RECORD,
-    KafkaError.TOPIC_AUTHORIZATION_FAILED,
-    KafkaError._AUTHENTICATION,
-)
+_LASTING = {
+    KafkaError.MSG_SIZE_TOO_LARGE: (
+        f"Allow {_MESSAGE_SIZE_BYTES_MAX} bytes in the topic's max.message.bytes "
+        "and in the producer's message.max.bytes"
+    ),
+    KafkaError.RECORD_LIST_TOO_LARGE: "Change Kafka's settings",
+    KafkaError.INVALID_RECORD: "Change Kafka's settings",
+    KafkaError.TOPIC_AUTHORIZATION_FAILED: "Create the topic if it is missing, allow the sink to write",
+    KafkaError._AUTHENTICATION: "Change Kafka's settings",
+}
+"""The errors that stop the sink, with their remedies."""
+
 _FLUSH_S = 0.2
+_REQUEST_TIMEOUT_S = 10.0
 _logger = logging.getLogger("stele.sink")
 _is_topic = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}").fullmatch
 
@@ -78,6 +94,8 @@ class KafkaDestination:
         if properties.get("transactional.id"):
             raise Invalid("the sink uses no transactions of Kafka: remove transactional.id")
         self._connection_error: KafkaError | None = None
+        self._admin: AdminClient | None = None
+        self._may_describe = True
         self._topic = topic
         self._properties = {**_DEFAULTS, **properties, **_REQUIRED}
         self._position = position
@@ -108,46 +126,138 @@ class KafkaDestination:
         except KafkaException as error:
             _logger.warning("closing the producer: %s", error)
         del self._producer
+        self._admin = None
 
     async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
-        failures: list[SteleError] = []
-
-        def note(event: Event, error: KafkaError | None, _: object = None) -> None:
-            if error is not None and (not failures or error.code() in _LASTING):
-                failures[:] = [self._failure(f"event {event.id} ({len(event.body)} bytes)", error)]
-
         with self._position.advancing(changes[-1].position):
-            for event in events_of(ledger.name, changes):
-                try:
-                    self._producer.produce(
-                        self._topic,
-                        event.body,
-                        event.key.encode(),
-                        headers={"id": event.id, "type": event.type},
-                        on_delivery=partial(note, event),
-                    )
-                except KafkaException as error:
-                    note(event, error.args[0])
-                    break
-                except BufferError as error:
-                    raise Invalid("Kafka's queue.buffering.max.* are too small for a batch") from error
-            deadline_s = monotonic() + BATCH_TIMEOUT_S
-            # After a fatal error, the delivery reports that follow name its cause.
-            while len(self._producer) and monotonic() < deadline_s:
-                try:
-                    await asyncio.to_thread(self._producer.flush, _FLUSH_S)
-                except KafkaException as error:
-                    failures[:] = failures or [self._failure("a batch", error.args[0])]
-            if failures:
-                raise failures[0]
-            cause, self._connection_error = self._connection_error, None
-            if len(self._producer) and cause is not None:
-                raise self._failure("a batch", cause)
-            if len(self._producer):
-                raise DestinationDown(f"Kafka has not acknowledged a batch within {BATCH_TIMEOUT_S:g} s")
+            await self._send(events_of(ledger.name, changes))
+            erasures = {
+                each.seq: each.erasure
+                for each in changes
+                if each.erasure is not None and each.erasure.table not in SYSTEM_TABLES
+            }
+            is_compacted = await asyncio.to_thread(self._is_compacted) if erasures else False
+            if is_compacted:
+                # Compaction keeps a key's last event, which must not be the erasure of an older version.
+                for seq, erasure in erasures.items():
+                    await self._send(await _current_event(ledger, erasure, seq))
+
+    async def _send(self, events: Iterable[Event]) -> None:
+        """Produce the events, and wait until all are acknowledged.
+
+        A broker accepts any sequence number from a producer that it does not know on that partition, so it
+        would store an event behind a refused one. A key's second event therefore waits until the key's
+        partition has acknowledged an event. Brokers forget idle producers, so each call starts anew.
+        """
+        failures: list[SteleError] = []
+        sent_keys: set[str] = set()
+        acknowledged_keys: set[str] = set()
+        acknowledged_partitions: set[int | None] = set()
+        partitions: set[int] = set()
+
+        def note(event: Event, error: KafkaError | None, message: Message | None = None) -> None:
+            if error is not None:
+                failures.append(self._failure(f"event {event.id} ({len(event.body)} bytes)", error))
+            elif message is not None:
+                acknowledged_keys.add(event.key)
+                acknowledged_partitions.add(message.partition())
+
+        for event in events:
+            is_unsure = not partitions or not partitions <= acknowledged_partitions
+            if event.key in sent_keys and event.key not in acknowledged_keys and is_unsure:
+                await self._flush(failures)
+                partitions = partitions or await asyncio.to_thread(self._partitions)
+            sent_keys.add(event.key)
+            try:
+                self._producer.produce(
+                    self._topic,
+                    event.body,
+                    event.key.encode(),
+                    headers={"id": event.id, "type": event.type},
+                    on_delivery=partial(note, event),
+                )
+            except KafkaException as error:
+                note(event, error.args[0])
+                break
+            except BufferError as error:
+                raise Invalid("Kafka's queue.buffering.max.* are too small for a batch") from error
+        await self._flush(failures)
+
+    async def _flush(self, failures: list[SteleError]) -> None:
+        """Wait for all delivery reports, which add to `failures`. Raises lasting failures first."""
+        deadline_s = monotonic() + BATCH_TIMEOUT_S
+        # After a fatal error, the delivery reports that follow name its cause.
+        while len(self._producer) and monotonic() < deadline_s:
+            try:
+                await asyncio.to_thread(self._producer.flush, _FLUSH_S)
+            except KafkaException as error:
+                failures[:] = failures or [self._failure("a batch", error.args[0])]
+            if any(isinstance(each, DestinationRefused) for each in failures):
+                break  # The reports of later events may never come.
+        if failures:
+            raise next((each for each in failures if isinstance(each, DestinationRefused)), failures[0])
+        cause, self._connection_error = self._connection_error, None
+        if len(self._producer) and cause is not None:
+            raise self._failure("a batch", cause)
+        if len(self._producer):
+            raise DestinationDown(f"Kafka has not acknowledged a batch within {BATCH_TIMEOUT_S:g} s")
+
+    def _metadata(self) -> ClusterMetadata:
+        try:
+            metadata: ClusterMetadata = self._producer.list_topics(self._topic, _REQUEST_TIMEOUT_S)
+        except KafkaException as error:
+            raise self._failure("a request for its partitions", error.args[0]) from error
+        return metadata
+
+    def _partitions(self) -> set[int]:
+        return set(self._metadata().topics[self._topic].partitions)
+
+    def _is_compacted(self) -> bool:
+        """Whether the topic is known to be compacted. Warns once if Kafka refuses to tell."""
+        if not self._may_describe:
+            return False
+        try:
+            return "compact" in self._cleanup_policy()
+        except KafkaException as error:
+            cause = error.args[0]
+            if cause.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
+                raise self._failure("a request for its settings", cause) from error
+            self._may_describe = False
+            _logger.warning(
+                "cannot read the cleanup.policy of topic %s (%s). If the topic is compacted, allow "
+                "DescribeConfigs and restart the sink, or erasures of old versions replace current documents",
+                self._topic,
+                cause.str(),
+            )
+            return False
+
+    def _cleanup_policy(self) -> str:
+        """Raises KafkaException."""
+        metadata = self._metadata()
+        if metadata.controller_id not in metadata.brokers:  # The request would wait for a controller.
+            raise KafkaException(KafkaError(KafkaError.NOT_CONTROLLER))
+        properties: dict[str, Any] = {**self._properties, "logger": _logger}
+        self._admin = admin = AdminClient(properties) if self._admin is None else self._admin
+        admin.poll(0)  # Unread log messages would stay in memory.
+        topic = ConfigResource(ResourceType.TOPIC, self._topic)
+        settings = admin.describe_configs([topic], request_timeout=_REQUEST_TIMEOUT_S)[topic].result()
+        policy = settings.get("cleanup.policy")
+        return "" if policy is None else str(policy.value)
 
     def _failure(self, what: str, error: KafkaError) -> SteleError:
         text = f"topic {self._topic} did not accept {what}: {error.str()}"
-        if error.code() in _LASTING:
-            return DestinationRefused(f"{text}. Change Kafka's settings, and start the sink again")
+        if remedy := _LASTING.get(error.code()):
+            return DestinationRefused(f"{text.rstrip('.')}. {remedy}, and start the sink again")
         return DestinationDown(text)
+
+
+async def _current_event(ledger: Ledger, erasure: ErasedVersions, seq: int) -> list[Event]:
+    """The event of the document's current revision, if that has content and precedes the erasure at `seq`."""
+    with suppress(NotFound, Gone):
+        history = ledger.history(erasure.table, erasure.key, limit=1, verify=False)
+        for newest in [each async for each in history]:
+            if newest.data is not None and newest.seq < seq:
+                async with aclosing(ledger.changes_as(RawChange, from_seq=newest.seq)) as changes:
+                    events = events_of(ledger.name, [await anext(changes)])
+                return [each for each in events if each.key == f"{ledger.name}/{erasure.table}/{erasure.key}"]
+    return []
