@@ -172,6 +172,21 @@ def test_small_files_are_merged_and_replaced_ones_deleted(books, lake, monkeypat
     assert not differences(books, lake)
 
 
+def test_times_survive_a_file_in_the_format_of_spark(books, lake):
+    books.query("ALTER TABLE postings ADD until TIMESTAMP")
+    times = {"first": datetime.min.replace(tzinfo=UTC), "last": datetime.max.replace(tzinfo=UTC)}
+    for key, time in (times | {"updated": None}).items():
+        books.put("postings", key, {"until": time})
+    sink(books, lake)
+    for file in (lake / CURRENT).glob("*.parquet"):
+        content = pq.ParquetFile(file).read()
+        pq.write_table(content, file, use_deprecated_int96_timestamps=True, store_schema=False)
+    assert not differences(books, lake)
+    books.delete("postings", "updated")
+    sink(books, lake)
+    assert dict(rows(lake / CURRENT, "_key", "until")) == times
+
+
 def test_an_update_replaces_only_the_file_with_its_key(books, lake, monkeypatch):
     monkeypatch.setattr("stele.sink.delta.table.FILE_SIZE_BYTES", 1)
     monkeypatch.setattr("stele.sink.delta.columns._ROWS_MAX", 2)

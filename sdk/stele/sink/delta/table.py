@@ -149,7 +149,9 @@ class Table:
         return _files(self._delta)
 
     def open(self, file: DataFile) -> pq.ParquetFile:
-        return pq.ParquetFile(pa.BufferReader(self._folder.read(file.name)))
+        # A compaction by Spark writes INT96 times. As nanoseconds, they overflow outside 1678 to 2261.
+        content = pa.BufferReader(self._folder.read(file.name))
+        return pq.ParquetFile(content, coerce_int96_timestamp_unit="us")
 
     def write(self, pieces: Iterable[pa.Table]) -> Iterator[AddAction]:
         """Write rows to new files, which are not part of the table until they are committed."""
