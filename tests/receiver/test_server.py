@@ -294,6 +294,7 @@ async def test_otlp_responses(sender, ledger):
     assert json.loads(sender.body)["message"]
     assert await sender.post(body, "/v1/logs") == 415
     assert await sender.post(body, "/v1/traces", PROTOBUF) == 404
+    assert "/v1/logs" in Status.FromString(sender.body).message
     assert await sender.post(b"{}", headers={"Origin": "https://example.com"}) == 403
 
 

@@ -77,7 +77,8 @@ class Receiver:
     async def _respond(self, request: web.BaseRequest) -> web.Response:
         if (request.method, request.path) in _HEALTH_CHECKS:
             return web.json_response({})
-        is_protobuf = request.path == _OTLP_PATH and request.content_type == Protobuf.content_type
+        # Also at a wrong path: OpenTelemetry's Collector shows a refusal's message only in its own encoding.
+        is_protobuf = request.path != "/" and request.content_type == Protobuf.content_type
         encoding = Protobuf() if is_protobuf else Json()
         status, message = await self._outcome(request, encoding)
         self.metrics.requests.labels(status.value).inc()
