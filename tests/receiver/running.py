@@ -1,13 +1,13 @@
 """`stele gateway logs` as a process, with a ledger of its own and a writer's token."""
 
 import secrets
-import subprocess
 from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 from stele.client import BlockingClient, BlockingLedger
-from tests.forks import stele_command
+from tests.forks import STELE, Forked, template_of
 from tests.ports import free_port
 from tests.waiting import eventually
 
@@ -17,6 +17,19 @@ class RunningReceiver:
     port: int
     token: str
     ledger: BlockingLedger
+    command: list[str]
+    log: Path
+    process: Forked | None = None
+
+    def start(self):
+        self.log.write_bytes(b"")
+        self.process = template_of(STELE, None).start(STELE, self.command, self.log)
+        eventually(lambda: self.process.poll() is not None or "listening on" in self.log.read_text())
+        assert self.process.returncode is None, self.log.read_text()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
 
     def stored(self):
         """The documents by key."""
@@ -26,17 +39,16 @@ class RunningReceiver:
 @contextmanager
 def running_receiver(cluster, folder, *options):
     name, port, log = f"logs{secrets.token_hex(4)}", free_port(), folder / "receiver.log"
-    command = [*stele_command(), "gateway", "logs", name, *options]
+    command = ["gateway", "logs", name, *options]
     command += ["--listen", f"127.0.0.1:{port}", "--endpoints", ",".join(cluster.endpoints)]
-    with BlockingClient(cluster.endpoints, token=cluster.token) as admin, log.open("wb") as output:
+    with BlockingClient(cluster.endpoints, token=cluster.token) as admin:
         admin.create_ledger(name)
         admin.ledger(name).create_table("events", write_once=True)
         token = admin.create_token(name, datetime.now(UTC) + timedelta(days=1))
         admin.add_grant(name, "writer", ledger=name)
-        with subprocess.Popen(command, stderr=output) as process:
-            try:
-                eventually(lambda: process.poll() is not None or "listening on" in log.read_text())
-                assert process.returncode is None, log.read_text()
-                yield RunningReceiver(port, token, admin.ledger(name))
-            finally:
-                process.kill()
+        receiver = RunningReceiver(port, token, admin.ledger(name), command, log)
+        try:
+            receiver.start()
+            yield receiver
+        finally:
+            receiver.kill()

@@ -1,6 +1,6 @@
 """syslog-ng and OpenTelemetry's SDK deliver through kills of the receiver and the leader, and a rotation.
 
-The OpenTelemetry Collector is not run. Its protocol, OTLP with gzip, is tested with the Python SDK.
+tests/outside/test_otel_collector.py runs the OpenTelemetry Collector.
 """
 
 import json
