@@ -1,5 +1,6 @@
 """Stele on Windows and macOS. Linux imitates both; the workflows also run this file on each, alone."""
 
+import errno
 import os
 import socket
 import subprocess
@@ -10,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from stele.common import system
+from stele.common import piped_child, system
 from tests.platforms import imitating
 from tests.waiting import HANG_S, eventually
 
@@ -245,3 +246,11 @@ def test_windows_waits_a_while_for_a_file_in_use(monkeypatch):
     assert system.retry_in_use(Mock(side_effect=[PermissionError, PermissionError, "done"])) == "done"
     with pytest.raises(PermissionError):
         system.retry_in_use(Mock(side_effect=PermissionError))
+
+
+def test_a_child_is_ended_although_windows_refuses_its_unsent_input():
+    child = piped_child.start("json.tool")
+    with child.stdin:
+        child.stdin = Mock(close=Mock(side_effect=OSError(errno.EINVAL, "Invalid argument")))
+        piped_child.end(child)
+    assert child.returncode is not None

@@ -22,7 +22,8 @@ def start(module: str, *arguments: str, **options: Any) -> subprocess.Popen[byte
 def end(process: subprocess.Popen[bytes]) -> None:
     """Kill a child, close its pipes, and wait for it."""
     process.kill()
-    with suppress(BrokenPipeError), process:
+    # Closing flushes unsent input, which fails with EPIPE, or with EINVAL on Windows.
+    with suppress(OSError), process:
         pass
 
 
