@@ -3,6 +3,7 @@
 # ruff: noqa: S608
 
 import asyncio
+import os
 import subprocess
 import sys
 from datetime import UTC, datetime, timedelta
@@ -187,6 +188,7 @@ def test_the_next_query_is_answered_after_a_limit_or_a_cancellation():
             with pytest.raises(TimeoutError):
                 await asyncio.wait_for(catalogue.answer(request(ENDLESS)), 0.1)
             assert (await catalogue.answer(request(NAMES, "b", "a"))).rows == [["a"], ["b"]]
+            assert os.getsid(catalogue._worker.pid) != os.getsid(0), "Ctrl-C would reach the worker"
         finally:
             await catalogue.close()
             await impatient.close()

@@ -63,6 +63,14 @@ def test_cached_plans_share_the_tables_of_a_ledger():
     assert kept_bytes(range(1, 21)) < 4 * first
 
 
+def test_a_request_that_is_cut_short_ends_the_worker_quietly() -> None:
+    whole = framed(StatementRequest("SELECT VALUE 1 FROM <<1>>", [], []))
+    for size_bytes in range(len(whole)):
+        answers = BytesIO()
+        serve(BytesIO(whole + whole[:size_bytes]), answers)
+        assert [type(each) for each in _messages(answers.getvalue())] == [Answer]
+
+
 def _messages(data: bytes) -> list[FromProcess]:
     """All messages but the statistics."""
     found, pipe = [], io.BytesIO(data)

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.notices import PermitAnswered, encode_notice
 from node.upkeep import erasure_permits
 from node.upkeep.erasure_permits import ErasurePermits
 
@@ -71,6 +72,18 @@ async def test_a_restarted_voter_does_not_share_the_turn_of_a_waiting_one():
         passes.append(asyncio.create_task(voters.rewrite(node_id, 30)))
         await asyncio.sleep(10)
     await asyncio.gather(*passes)
+    assert voters.most == 1
+
+
+async def test_a_late_answer_to_an_earlier_request_is_no_permit():
+    voters = Voters(3)
+    await voters.rewrite("n1", 0)  # With the ticket 1.
+    busy = asyncio.create_task(voters.rewrite("n0", 30))
+    await asyncio.sleep(1)
+    waiting = asyncio.create_task(voters.rewrite("n1", 1))
+    await asyncio.sleep(1)
+    voters["n1"].take("n0", encode_notice(PermitAnswered(1, agrees=True)))
+    await asyncio.gather(busy, waiting)
     assert voters.most == 1
 
 
