@@ -61,17 +61,15 @@ LOW_LEVEL_MEMBERS = {
     "stele.client.Client": (
         "archive_segment compare_journals copy_database register_archiver report_job unregister_archiver"
     ),
-    "stele.client.Ledger": (
-        "check_withheld import_blocks import_qldb next_version postgres prove_erasures proved_table set_move"
-    ),
+    "stele.client.Ledger": "import_blocks import_qldb next_version prove_erasures proved_table set_move",
     "stele.client.Transaction": "begin_with_key path prepare_snapshot run_statement send_statement",
     "stele.client.TrustPolicy": "chosen key_of of policy_of",
     "stele.hardware.HardwareKey": "make_seed private_bytes private_bytes_raw seed",
     "stele.hardware.KeyUri": "names pin shown",
     "stele.load.LoadOptions": "column_types inferred_types zone",
     "stele.load.Records": "follow lines open",
-    "stele.verify.ExportVerifier": "check_late root",
-    "stele.verify.ProofVerifier": "check_signatures older signers_of",
+    "stele.verify.ExportVerifier": "root",
+    "stele.verify.ProofVerifier": "check_signatures signers_of",
     "stele.verify.TrustPolicy": (
         "for_log for_origin least_signers log_keys nearest_signers of_replicas replica_algorithm "
         "trusts_one_of_many with_keys"

@@ -26,10 +26,11 @@ Invariants:
 3. No command of a bulk load or of a chain (chains.py) commits after a gap.
 4. A command of `_first` begins an entry while no other entry is in flight, so its `following` sees the state
    to which it is applied.
-5. No queue starves: an entry takes a command of each queue, if it fits. While loads yield to clients' writes
-   (pacing.py), only one entry in flight has commands of `_bulk`.
-6. `_bulk` fills at most half of the room, so a load never causes Overloaded for a single write. Only `_ahead`
-   ignores the limits.
+5. No queue starves: an entry takes a command of each queue, if it fits and its chain does not await an
+   earlier entry. While loads yield to clients' writes (pacing.py), only one entry in flight has commands of
+   `_bulk`.
+6. `_bulk` takes no command once half of the room is used, so a load leaves room for single writes. Only
+   `_ahead` and the empty commands of `settle` and `locked` ignore the limits.
 7. A single command has a timeout. Commands of `_bulk` wait as long as entries are being applied, so that
    overload slows down a load without breaking it off.
 """
@@ -330,7 +331,7 @@ class Committer:
         return encoded
 
     def submit_ahead(self, command: Command) -> asyncio.Future[Outcome]:
-        """Queue a command ahead of all others, even if the queue is full.
+        """Queue a command ahead of clients' writes and loads, even if the queue is full.
 
         For the few commands that must not wait behind a bulk load. The caller bounds their number.
         """

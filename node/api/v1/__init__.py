@@ -5,6 +5,6 @@
 - Definitions: ledgers, tables, indexes, inventory.
 - Evidence: journal, tiles, timestamps, keys, index_proofs, acts, streams, change_events.
 - Rules: access, approval*, retention, erasures, expiry.
-- Copies: backups, imports, qldb_imports.
+- Copies: backups, archive, imports, qldb_imports.
 - The cluster: cluster*, members, restarts, jobs, operations.
 """

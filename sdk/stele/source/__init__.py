@@ -6,6 +6,7 @@ Start at `postgres`. The other modules are:
 - The stream: replication, pgoutput, stream, routes, unchanged, claims, recorder.
 - Reconciles and comparisons: reconcile, compare, snapshots, differences, recorded, revisions, erasures.
 - Values and connections: rows, values, texts, euc, database, yielding.
+- Reporting: errors, metrics, sensitive.
 
 Terms used in this package:
 - An entry (`state.Followed`) pairs a ledger table with the PostgreSQL table that it follows.

@@ -5,7 +5,7 @@ note parsing. Every failure raises a `VerificationError`.
 """
 
 # Start at `proof`, which verifies one document. The other modules are:
-# - Foundations: merkle, state_map, note, checkpoint, origin, evidence, *shape, newer.
+# - Foundations: merkle, state_map, note, checkpoint, origin, evidence, *shape, newer, errors, limits.
 # - Trust: policy, key_history, succession, former_keys, witness, timestamp*.
 # - Single facts: document, entry, attachment, authors, index_range, answer*, statement_proof.
 # - Files: receipt, tlog_proof, erasure_list, disclosure.

@@ -62,7 +62,7 @@ class Documents:
     ) -> Written:
         """Write the next revision of a document.
 
-        The write is durable when the call returns: a majority of nodes has synced it. It can be proved after
+        The write is durable when the call returns: a majority of voters has synced it. It can be proved after
         the next seal, for which a verified read or a receipt waits.
 
         `if_version`: only if the document is at this version. `if_absent`: only if it does not exist. Raises

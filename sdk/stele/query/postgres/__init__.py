@@ -9,4 +9,5 @@
 - Types: types, text_forms, numeric, floats, texts, bytea, times, time_*, zones, intervals, arrays, json*.
 - Functions: functions, operators, aggregates, regex, quoting, session.
 - Mirrored tables: mirrors, mirrored_constants.
+- Errors: sqlstates, system_relations.
 """
