@@ -1,4 +1,4 @@
-// Tiles and proofs, by github.com/transparency-dev/merkle. It has no client for tiles, so their paths are here.
+// Tiles and proofs, by github.com/transparency-dev/merkle, which has no client for tiles.
 
 package main
 
@@ -60,7 +60,8 @@ func audit(arguments []string) any {
 	var proofs []string
 	for seq, entry := range entries {
 		path := l.path(must(proof.Inclusion(uint64(seq), l.size)))
-		check(proof.VerifyInclusion(hasher, uint64(seq), l.size, hasher.HashLeaf([]byte(entry)), path, head.Root))
+		leaf := hasher.HashLeaf([]byte(entry))
+		check(proof.VerifyInclusion(hasher, uint64(seq), l.size, leaf, path, head.Root))
 		if seq%tileWidth == 0 || seq%tileWidth == tileWidth-1 || seq == len(entries)-1 {
 			l.compare(path, fmt.Sprintf("/proofs/inclusion?seq=%d&size=%d", seq, l.size))
 			file := tlog.TLogProof{Index: uint64(seq), Checkpoint: text}

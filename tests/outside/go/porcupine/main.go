@@ -1,7 +1,7 @@
 // Command porcupine checks a history.jsonl of `make chaos` with github.com/anishathalye/porcupine.
 //
 // It prints a JSON object with the verdict on each document: Ok, Illegal, or Unknown if the time ran out.
-// It exits with 1 unless all are Ok. Documents of transactions and loads, and reads of the past, are left out.
+// It exits with 1 unless all are Ok. It leaves out transactions, loads and reads of the past.
 package main
 
 import (
@@ -85,7 +85,7 @@ func read(file io.Reader) map[string][]*operation {
 }
 
 // timed gives each operation its interval. A write with an unknown outcome never returns, so it may take
-// effect at any later time. It has no effect if it comes after the operation "end", which follows all answers.
+// effect at any later time. It has no effect after the operation "end", which follows all answers.
 func timed(operations []*operation) []porcupine.Operation {
 	history := []porcupine.Operation{
 		{Input: &operation{Kind: "end"}, Call: math.MaxInt64 - 1, Return: math.MaxInt64 - 1},

@@ -40,7 +40,7 @@ func registerStep(s state, op *operation) (bool, state) {
 	}
 }
 
-// documentStep also checks versions, the reasons for refusals, and that a repeated insert has the first result.
+// documentStep also checks versions, the reasons for refusals, and the results of repeated inserts.
 func documentStep(operations []*operation) step {
 	answered := map[int]content{}
 	for _, op := range operations {
@@ -79,7 +79,7 @@ func isInsert(op *operation) bool { return op.Kind == "insert" || op.Kind == "re
 // isRepeated tells whether the same request was applied before. Only inserts write to an insert's document.
 func isRepeated(s state, op *operation) bool { return isInsert(op) && s.data == op.Data }
 
-// meetsCondition compares contents in place of If-Match's version, which is not recorded. Contents are unique.
+// meetsCondition compares contents, which are unique, because the history lacks the version of If-Match.
 func meetsCondition(s state, op *operation) bool {
 	switch {
 	case op.Kind == "delete":
