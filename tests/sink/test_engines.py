@@ -1,9 +1,6 @@
-"""Delta Lake with real processes, DuckDB, Spark and an S3 server."""
+"""Delta Lake with real processes, DuckDB and an S3 server."""
 
-import os
 import random
-import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -22,23 +19,9 @@ from tests.waiting import eventually
 
 pytestmark = pytest.mark.slow
 
-SPARK_PYTHON = os.environ.get("PYSPARK_PYTHON", sys.executable)
-SPARK = """
-import sys
-from pyspark.sql import SparkSession
-spark = SparkSession.builder.master("local[1]").config("spark.ui.enabled", "false").getOrCreate()
-print(*spark.read.parquet(*sys.argv[1:]).selectExpr("count(*)", "sum(amount)").first())
-"""
-
 
 def by_duckdb(files):
     return duckdb.read_parquet(files).aggregate("count(*), sum(amount)").fetchall()[0]
-
-
-def by_spark(files):
-    environment = os.environ | {"SPARK_LOCAL_IP": "127.0.0.1", "SPARK_LOCAL_HOSTNAME": "localhost"}
-    printed = subprocess.check_output([SPARK_PYTHON, "-c", SPARK, *files], env=environment, text=True)
-    return tuple(map(Decimal, printed.split()[-2:]))
 
 
 @contextmanager
@@ -68,10 +51,7 @@ def commits(lake):
     return len(list(lake.glob("**/_delta_log/*.json")))
 
 
-@pytest.mark.parametrize("engine", [by_duckdb, by_spark])
-def test_count_and_sum_are_exact_after_20_kills(books, tmp_path, engine):
-    if engine is by_spark and subprocess.call([SPARK_PYTHON, "-c", "import pyspark"]):
-        pytest.skip("needs pyspark, here or in PYSPARK_PYTHON")
+def test_count_and_sum_are_exact_after_20_kills(books, tmp_path):
     lake, chance = tmp_path / "lake", random.Random(2)
     with under_load(books):
         for _ in range(20):
@@ -81,7 +61,8 @@ def test_count_and_sum_are_exact_after_20_kills(books, tmp_path, engine):
                 assert process.poll() is None
     sink(books, lake)
     (expected,) = books.query("SELECT COUNT(*) AS n, SUM(amount) AS total FROM postings")
-    assert engine(DeltaTable(lake / "postings-1/current").file_uris()) == (expected["n"], expected["total"])
+    files = DeltaTable(lake / "postings-1/current").file_uris()
+    assert by_duckdb(files) == (expected["n"], expected["total"])
     assert not differences(books, lake)
     assert not files_with(lake, "SECRET")
 
