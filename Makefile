@@ -24,6 +24,8 @@ SLOW ?=
 # `make test-repeat` repeats the tests that differ from BASE. It passes on REPEAT, as in REPEAT="--rounds 3 -n 2".
 BASE ?= main
 REPEAT ?=
+# The names that `make programs` builds, for example PROGRAMS=etcd; by default all.
+PROGRAMS ?=
 # Seeds that `make simulate` plays, first..last.
 SEEDS ?= 0..9999
 # What `make chaos` passes on, for example CHAOS="--minutes 60 --seed 7" or CHAOS="--scenario zone-lost".
@@ -93,7 +95,7 @@ test-faults: $(STAMP)  ## test serializability, bad disks, restarts, and a minut
 	$(PYTEST) --suite faults
 
 programs: $(STAMP)  ## build the outside programs of the extended suite, and etcd; needs Go 1.26, Java 17 and Maven
-	$(BIN)/python -m tests.outside.programs
+	$(BIN)/python -m tests.outside.programs $(PROGRAMS)
 
 test-extended: $(STAMP)  ## test the image, outside programs, all proxies and drivers, old releases, further faults
 	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(PYTEST) $(PARALLEL) --suite extended

@@ -21,7 +21,7 @@ from bench.documents import DOCUMENT_BYTES, key
 from bench.peer import Load
 
 MEMBERS = 3
-HOW_TO_BUILD = "python -m tests.outside.programs etcd"
+HOW_TO_BUILD = "make programs PROGRAMS=etcd"
 _BUILT = Path(__file__).resolve().parents[1] / "var" / "programs" / "etcd"
 _VALUE = b64encode(DOCUMENT_BYTES)
 
