@@ -4,17 +4,21 @@ import json
 import socket
 import sys
 import threading
-from contextlib import contextmanager
+from contextlib import aclosing, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from unittest.mock import patch
 from urllib.request import urlopen
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition, murmur2
+from msgspec import Raw
+from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 from standardwebhooks.webhooks import Webhook
 
+from stele.client import Ledger, Put
 from stele.common.files import write_private
+from stele.sink.kafka import KafkaDestination
 from stele.sink.webhook import retry_after_s
 from tests.commands import stele
 from tests.ports import free_port
@@ -161,24 +165,29 @@ def mock_brokers():
 class LimitedProducer(Producer):
     """Adds a broker's size limit, which the mock cluster lacks. It ignores compression.
 
-    As Apache Kafka does, it stores the messages behind a refused one unless it has acknowledged any before.
+    As Apache Kafka does, a partition stores the messages behind a refused one unless it has acknowledged any.
     """
 
     size_bytes_max = 1_048_588
-    _is_known = _has_gap = False
+    _known = _with_gap = frozenset()
 
     def produce(self, topic, value, key, *, headers, on_delivery):
         def note(error, message):
-            self._is_known = True
+            self._known |= {partition}
             on_delivery(error, message)
 
+        partition = partition_of(key)
         if len(value) > self.size_bytes_max:
-            self._has_gap = True
+            self._with_gap |= {partition}
             on_delivery(KafkaError(KafkaError.MSG_SIZE_TOO_LARGE), None)
-        elif self._has_gap and self._is_known:
+        elif partition in self._with_gap & self._known:
             on_delivery(KafkaError(KafkaError.OUT_OF_ORDER_SEQUENCE_NUMBER), None)
         else:
             super().produce(topic, value, key, headers=headers, on_delivery=note)
+
+
+def partition_of(key):
+    return murmur2(key, 4)  # The mock cluster's number of partitions.
 
 
 @pytest.fixture
@@ -235,12 +244,56 @@ def test_a_message_that_is_too_large_stops_the_sink(books, brokers, tmp_path, mo
     assert [each["version"] for each in found if each["key"] == "k"] == [0, 1]
 
 
+def test_no_event_overtakes_a_refused_one_on_a_partition_that_has_acknowledged_none(books, brokers, tmp_path):
+    used = {partition_of(f"{books.name}/{each}".encode()) for each in ("$tables/postings", "postings/a")}
+    key = next(
+        each
+        for each in "bcdefghijklmnopqrstuvwxyz"
+        if partition_of(f"{books.name}/postings/{each}".encode()) not in used
+    )
+    for name, note in ("a", ""), ("a", ""), (key, "x" * 1_048_500), (key, ""):
+        books.put("postings", name, {"note": note})
+    assert to_kafka(books, brokers, tmp_path, "", "--interval-s", HANG_S) == 4
+    assert key not in last_events(brokers)
+
+
+def test_a_lasting_refusal_stops_the_sink_although_another_failure_precedes_it(
+    books, brokers, tmp_path, monkeypatch
+):
+    def refuse(_, topic, value, key, *, headers, on_delivery):
+        code = KafkaError.MSG_SIZE_TOO_LARGE if key.endswith(b"/k") else KafkaError._PURGE_QUEUE
+        on_delivery(KafkaError(code), None)
+
+    books.put("postings", "k", {})
+    monkeypatch.setattr(LimitedProducer, "produce", refuse)
+    assert to_kafka(books, brokers, tmp_path, "", "--interval-s", HANG_S, "--timeout-s", 1) == 4
+
+
+def describe_as(monkeypatch, *answers):
+    """Kafka gives these policies or error codes in turn, and then the last one again."""
+    left = list(answers)
+
+    def cleanup_policy(_):
+        answer = left.pop(0) if len(left) > 1 else left[0]
+        if isinstance(answer, int):
+            raise KafkaException(KafkaError(answer))
+        return answer
+
+    monkeypatch.setattr(KafkaDestination, "_cleanup_policy", cleanup_policy)
+
+
+def last_events(brokers):
+    """The data of each key's last event, which compaction keeps."""
+    events = [json.loads(each.value())["data"] for each in consumed(brokers)]
+    return {each["key"]: each for each in events}
+
+
 @pytest.mark.parametrize("policy", ["compact", "compact,delete", "delete", None])
 def test_the_current_document_follows_an_erasure_on_a_compacted_topic(
     books, brokers, tmp_path, monkeypatch, caplog, policy
 ):
     if policy:  # The mock cluster does not describe topics.
-        monkeypatch.setattr("stele.sink.kafka.KafkaDestination._cleanup_policy", lambda _: policy)
+        describe_as(monkeypatch, policy)
     for key in 2 * ["kept", "rewritten", "deleted", "erased"]:
         books.put("postings", key, {})
     books.delete("postings", "deleted")
@@ -257,6 +310,92 @@ def test_the_current_document_follows_an_erasure_on_a_compacted_topic(
     else:
         assert not repeated
     assert ("DescribeConfigs" in caplog.text) == (policy is None)
+
+
+@pytest.mark.parametrize(
+    ("answers", "kept", "warnings"),
+    [
+        ([KafkaError._TIMED_OUT, KafkaError._TRANSPORT, "compact"], "ab", 0),
+        ([KafkaError.TOPIC_AUTHORIZATION_FAILED, "compact"], "b", 1),
+        (["compact", KafkaError.NOT_CONTROLLER], "ab", 0),
+        ([KafkaError._UNSUPPORTED_FEATURE], "", 1),
+        ([KafkaError._TIMED_OUT], "", 1),
+    ],
+    ids=["late", "allowed later", "no controller for now", "unsupported", "never answered"],
+)
+def test_a_failed_request_for_the_topics_settings_neither_lasts_nor_stops_the_sink(
+    books, brokers, tmp_path, monkeypatch, caplog, answers, kept, warnings
+):
+    describe_as(monkeypatch, *answers)
+    monkeypatch.setattr(KafkaDestination, "batch_size_bytes", 1)
+    for _ in range(2):
+        books.write([Put("postings", key, {}) for key in "ab"])
+    for key in "ab":
+        books.erase("postings", key, [0], reason="asked")
+    assert to_kafka(books, brokers, tmp_path, "", "--timeout-s", 2) == 0
+    assert {key for key in "ab" if "document" in last_events(brokers)[key]} == set(kept)
+    assert caplog.text.count("allow DescribeConfigs, and send all events again") == warnings
+    describe_as(monkeypatch, "compact")
+    (tmp_path / "position").unlink()
+    assert to_kafka(books, brokers, tmp_path) == 0
+    assert [last_events(brokers)[key].get("version") for key in "ab"] == [1, 1]
+
+
+def test_erasures_read_a_block_once_and_repeat_only_their_documents(books, brokers, tmp_path, monkeypatch):
+    describe_as(monkeypatch, "compact")
+    books.create_table("others")
+    for _ in range(3):
+        seq = books.write([Put("others", "a", {}), *(Put("postings", key, {}) for key in "abc")]).seq
+    assert to_kafka(books, brokers, tmp_path) == 0
+    before = [each.value() for each in consumed(brokers)]
+    for key, version in ("a", 0), ("b", 0), ("a", 1):
+        books.erase("postings", key, [version], reason="asked")
+    with patch.object(Ledger, "changes_as", autospec=True, side_effect=Ledger.changes_as) as streams:
+        assert to_kafka(books, brokers, tmp_path, "", "--interval-s", HANG_S) == 0
+    assert [each.kwargs.get("from_seq") for each in streams.call_args_list].count(seq) == 1
+    after = [(each.key().decode(), each.value()) for each in consumed(brokers)]
+    repeated = [key for key, value in after if value in before and after.count((key, value)) > 1]
+    assert sorted(repeated) == [f"{books.name}/postings/{key}" for key in "aabb"]
+
+
+def test_an_erasure_in_a_dropped_table_keeps_the_document_of_its_successor(
+    books, brokers, tmp_path, monkeypatch
+):
+    describe_as(monkeypatch, "compact")
+    for key in "ab":
+        books.put("postings", key, {"note": "SECRET"})
+    books.drop_table("postings")
+    books.create_table("postings")
+    books.put("postings", "a", {"note": "new"})
+    books.erase_subject(books.plan_erasure(where="note = 'SECRET'", reason="asked"))
+    assert to_kafka(books, brokers, tmp_path) == 0
+    last = last_events(brokers)
+    assert (last["a"]["document"], last["b"]["versions"]) == ({"note": "new"}, [[0, 0]])
+
+
+def test_a_repeated_event_lacks_an_erased_context_that_a_follower_still_has(
+    books, brokers, tmp_path, monkeypatch
+):
+    describe_as(monkeypatch, "compact")
+    books.put("postings", "k", {})
+    written = books.with_context({"by": "SECRET"}).put("postings", "k", {"note": "kept"})
+    erased = books.erase("_stele_contexts", written.tx, "all", reason="asked")
+    books.erase("postings", "k", [0], reason="asked")
+    changes_as = Ledger.changes_as
+
+    async def lagging(ledger, kind, **start):
+        async with aclosing(changes_as(ledger, kind, **start)) as changes:
+            async for each in changes:
+                is_stale = start.get("from_seq") == written.seq
+                yield (
+                    replace(each, context=Raw(b'{"by":"SECRET"}'), context_erased=None) if is_stale else each
+                )
+
+    monkeypatch.setattr(Ledger, "changes_as", lagging)
+    assert to_kafka(books, brokers, tmp_path) == 0
+    last = last_events(brokers)["k"]
+    assert "SECRET" not in str(last)
+    assert (last["document"]["note"], last["context_erased"]) == ("kept", erased.seq)
 
 
 def test_a_webhook_goes_through_the_proxy_and_keeps_its_password(books, receiver, tmp_path):

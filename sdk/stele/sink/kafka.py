@@ -18,11 +18,11 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]
     ConfigResource,
     ResourceType,
 )
+from msgspec.structs import replace
 
 from stele.client import Gone, Invalid, Ledger, NotFound, SteleError
-from stele.client.models import ErasedVersions
 from stele.rules.system import SYSTEM_TABLES
-from stele.sink.changes import RawChange
+from stele.sink.changes import ABSENT, RawChange
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationDown, DestinationRefused
 from stele.sink.events import Event, events_of
@@ -60,6 +60,7 @@ _LASTING = {
 
 _FLUSH_S = 0.2
 _REQUEST_TIMEOUT_S = 10.0
+_DESCRIBE_ATTEMPTS_MAX = 3
 _logger = logging.getLogger("stele.sink")
 _is_topic = re.compile(r"(?!\.\.?$)[A-Za-z0-9._-]{1,249}").fullmatch
 
@@ -95,7 +96,7 @@ class KafkaDestination:
             raise Invalid("the sink uses no transactions of Kafka: remove transactional.id")
         self._connection_error: KafkaError | None = None
         self._admin: AdminClient | None = None
-        self._may_describe = True
+        self._was_compacted: bool | None = None
         self._topic = topic
         self._properties = {**_DEFAULTS, **properties, **_REQUIRED}
         self._position = position
@@ -131,16 +132,16 @@ class KafkaDestination:
     async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
         with self._position.advancing(changes[-1].position):
             await self._send(events_of(ledger.name, changes))
-            erasures = {
-                each.seq: each.erasure
+            erased = {
+                (each.erasure.table, each.erasure.key): each.seq
                 for each in changes
                 if each.erasure is not None and each.erasure.table not in SYSTEM_TABLES
             }
-            is_compacted = await asyncio.to_thread(self._is_compacted) if erasures else False
+            is_compacted = await asyncio.to_thread(self._is_compacted) if erased else False
             if is_compacted:
                 # Compaction keeps a key's last event, which must not be the erasure of an older version.
-                for seq, erasure in erasures.items():
-                    await self._send(await _current_event(ledger, erasure, seq))
+                async for events in _current_events(ledger, erased):
+                    await self._send(events)
 
     async def _send(self, events: Iterable[Event]) -> None:
         """Produce the events, and wait until all are acknowledged.
@@ -213,23 +214,28 @@ class KafkaDestination:
         return set(self._metadata().topics[self._topic].partitions)
 
     def _is_compacted(self) -> bool:
-        """Whether the topic is known to be compacted. Warns once if Kafka refuses to tell."""
-        if not self._may_describe:
-            return False
-        try:
-            return "compact" in self._cleanup_policy()
-        except KafkaException as error:
-            cause = error.args[0]
-            if cause.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
-                raise self._failure("a request for its settings", cause) from error
-            self._may_describe = False
+        """Whether the topic is compacted. Raises DestinationDown if no broker answers.
+
+        If Kafka does not tell, its last answer holds. Without any, this warns once and returns False: a
+        consumer of an uncompacted topic may have forgotten the id of an old event, and apply it again.
+        """
+        for _ in range(_DESCRIBE_ATTEMPTS_MAX):
+            try:
+                self._was_compacted = "compact" in self._cleanup_policy()
+            except KafkaException as error:
+                cause = error.args[0]
+                if cause.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
+                    continue
+            break
+        if self._was_compacted is None:
+            self._was_compacted = False
             _logger.warning(
-                "cannot read the cleanup.policy of topic %s (%s). If the topic is compacted, allow "
-                "DescribeConfigs and restart the sink, or erasures of old versions replace current documents",
+                "cannot read the cleanup.policy of topic %s (%s). If the topic is compacted, this erasure "
+                "can replace a current document there: allow DescribeConfigs, and send all events again",
                 self._topic,
                 cause.str(),
             )
-            return False
+        return self._was_compacted
 
     def _cleanup_policy(self) -> str:
         """Raises KafkaException."""
@@ -251,13 +257,25 @@ class KafkaDestination:
         return DestinationDown(text)
 
 
-async def _current_event(ledger: Ledger, erasure: ErasedVersions, seq: int) -> list[Event]:
-    """The event of the document's current revision, if that has content and precedes the erasure at `seq`."""
-    with suppress(NotFound, Gone):
-        history = ledger.history(erasure.table, erasure.key, limit=1, verify=False)
-        for newest in [each async for each in history]:
-            if newest.data is not None and newest.seq < seq:
-                async with aclosing(ledger.changes_as(RawChange, from_seq=newest.seq)) as changes:
-                    events = events_of(ledger.name, [await anext(changes)])
-                return [each for each in events if each.key == f"{ledger.name}/{erasure.table}/{erasure.key}"]
-    return []
+async def _current_events(
+    ledger: Ledger, erased: Mapping[tuple[str, str], int]
+) -> AsyncIterator[list[Event]]:
+    """The events of the current revisions that have content and precede an erasure, block by block.
+
+    `erased` has the block of the last erasure for each table and key.
+    """
+    keys: dict[int, set[str]] = {}
+    erased_contexts: dict[int, int] = {}
+    for (table, key), erased_seq in erased.items():
+        with suppress(NotFound, Gone):
+            async for newest in ledger.history(table, key, limit=1, verify=False):
+                if newest.data is not None and newest.seq < erased_seq:
+                    keys.setdefault(newest.seq, set()).add(f"{ledger.name}/{table}/{key}")
+                    if newest.context_erased is not None:
+                        erased_contexts[newest.seq] = newest.context_erased
+    for seq, wanted in keys.items():
+        async with aclosing(ledger.changes_as(RawChange, from_seq=seq)) as changes:
+            change = await anext(changes)
+        if seq in erased_contexts:  # The stream may come from a follower that lacks this erasure.
+            change = replace(change, context=ABSENT, context_erased=erased_contexts[seq])
+        yield [each for each in events_of(ledger.name, [change]) if each.key in wanted]
