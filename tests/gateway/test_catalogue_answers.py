@@ -146,6 +146,11 @@ WRITTEN = [
         "FROM pg_class JOIN pg_index ON indexrelid = oid "
         "JOIN information_schema._pg_expandarray(indkey) k ON 1 = 1 WHERE indrelid = 'transfers'::regclass"
     ],
+    [
+        "SELECT (k).x, (k).n, (s.p).n FROM information_schema._pg_expandarray(ARRAY[5, 6]) k, "
+        "(SELECT p FROM information_schema._pg_expandarray(ARRAY[7]) p) s, pg_class "
+        "WHERE relname = 'transfers'"
+    ],
 ]
 # Only their columns are compared: they list sizes, or PostgreSQL's own databases, roles, types or keywords.
 OF_THE_SERVER = re.compile(

@@ -91,6 +91,13 @@ class Names:
             raise CatalogueError("42702", f'column reference "{name}" is ambiguous')
         if found:
             return found[0]
+        match [each for each in self.columns if each.source == name and not source]:
+            case [Visible(name="x", value=x), Visible(name="n", value=Value(type="int4") as n)]:
+                # The whole row of _pg_expandarray, as in `(k).n`.
+                pair = f"{{'x': {x.sql}, 'n': {n.sql}}}"
+                return Value(
+                    f"(CASE WHEN {x.sql} IS NOT NULL OR {n.sql} IS NOT NULL THEN {pair} END)", RECORD + x.type
+                )
         if self.outer is None or any(each.source == source for each in self.columns):
             raise CatalogueError("42703", f'column "{name}" does not exist')
         return self.outer.column(source, name)
