@@ -295,6 +295,8 @@ async def test_otlp_responses(sender, ledger):
     assert await sender.post(body, "/v1/logs") == 415
     assert await sender.post(body, "/v1/traces", PROTOBUF) == 404
     assert "/v1/logs" in Status.FromString(sender.body).message
+    assert await sender.post(b'{"id":1}', "/", PROTOBUF) == 200
+    assert (sender.body, sender.response.content_type) == (b"{}", "application/json")
     assert await sender.post(b"{}", headers={"Origin": "https://example.com"}) == 403
 
 
