@@ -6,14 +6,14 @@ from contextlib import contextmanager
 
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from tests.outside.programs import program
+from tests.outside.programs import LIGHT_JVM, program
 from tests.ports import free_port
 from tests.waiting import HANG_S, eventually
 
 USER, PASSWORD = "sink", "hidden-password"
 
 _START_TIMEOUT_S = 300
-_JAVA = "java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx512m", "-Dlog4j2.level=INFO"
+_JAVA = "java", *LIGHT_JVM, "-Xmx512m", "-Dlog4j2.level=INFO"
 
 
 class Broker:

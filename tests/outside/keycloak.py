@@ -12,7 +12,7 @@ from urllib.error import HTTPError
 from urllib.parse import urlencode
 from urllib.request import ProxyHandler, Request, build_opener
 
-from tests.outside.programs import program
+from tests.outside.programs import LIGHT_JVM, program
 from tests.ports import free_port
 from tests.waiting import eventually
 
@@ -28,7 +28,7 @@ def started_keycloak(folder):
     subprocess.run([shutil.which("tar"), "-xzf", archive, "-C", folder], check=True)
     (home,), port, log = folder.glob("keycloak-*"), free_port(), folder / "keycloak.log"
     environment = {
-        "JAVA_OPTS": "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto -Xmx512m",
+        "JAVA_OPTS": " ".join([*LIGHT_JVM, "-Xmx512m"]),
         "KC_BOOTSTRAP_ADMIN_USERNAME": "admin",
         "KC_BOOTSTRAP_ADMIN_PASSWORD": PASSWORD,
         # Keycloak would look for SSSD on the machine's bus.

@@ -14,6 +14,8 @@ from tests.house.tree import ROOT
 from tests.required import lacking
 
 BUILT = ROOT / "var" / "programs"
+LIGHT_JVM = "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"
+"""Options that save a short-lived JVM processor time."""
 _HERE = Path(__file__).parent
 _BUILD_TIMEOUT_S = 1_800
 

@@ -9,10 +9,9 @@ from decimal import Decimal
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.outside.programs import program
+from tests.outside.programs import LIGHT_JVM, program
 
 EXECUTORS = 2
-_LIGHT_JVM = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xshare:auto"
 _SETTINGS = {
     "spark.sql.extensions": "io.delta.sql.DeltaSparkSessionExtension",
     "spark.sql.catalog.spark_catalog": "org.apache.spark.sql.delta.catalog.DeltaCatalog",
@@ -65,11 +64,11 @@ def running_spark(home):
     environment = os.environ | {"SPARK_HOME": str(home), "SPARK_SCALA_VERSION": "2.13", "LC_ALL": "C.UTF-8"}
     environment |= {"SPARK_LOCAL_IP": "127.0.0.1", "SPARK_LOCAL_HOSTNAME": "127.0.0.1"}
     environment |= {"SPARK_LOCAL_DIRS": str(home)}
-    java = ["java", *_LIGHT_JVM.split(), "-cp", f"{home}/jars/*"]
+    java = ["java", *LIGHT_JVM, "-cp", f"{home}/jars/*"]
     source = Path(__file__).with_name("SparkSql.java")
-    compiler = ["javac", *(f"-J{each}" for each in _LIGHT_JVM.split()), "-proc:none", *java[-2:]]
+    compiler = ["javac", *(f"-J{each}" for each in LIGHT_JVM), "-proc:none", *java[-2:]]
     subprocess.run([*compiler, "-d", home / "classes", source], check=True)
-    options = f"{_LIGHT_JVM} -Djava.io.tmpdir={home}"
+    options = " ".join([*LIGHT_JVM, f"-Djava.io.tmpdir={home}"])
     command = [*java, "org.apache.spark.launcher.Main", "org.apache.spark.deploy.SparkSubmit"]
     command += ["--master", f"local-cluster[{EXECUTORS},1,1024]", "--driver-java-options", options]
     command += [f"--conf=spark.executor.extraJavaOptions={options}"]

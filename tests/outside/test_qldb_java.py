@@ -14,13 +14,13 @@ from amazon.ion.equivalence import ion_equals
 
 from chaos.calls.proxy import FAULTS, Proxy
 from stele.client import BlockingClient
-from tests.outside.programs import program
+from tests.outside.programs import LIGHT_JVM, program
 from tests.waiting import eventually
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(300)]
 
 TELLER = Path(__file__).parent / "java/qldb/Teller.java"
-JVM = "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx256m"
+JVM = *LIGHT_JVM, "-Xmx256m"
 VALUES = r"""{
     nulls: [null, null.int, null.struct], truth: true, ints: [0, -1, 123456789012345678901234567890],
     decimals: [1.10, -0.0, 1d3, 25d-30], floats: [2.5e0, -0e0, 1e300, +inf, nan],

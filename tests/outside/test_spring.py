@@ -19,14 +19,14 @@ from tests.commands import stele
 from tests.drivers.programs import run
 from tests.gateway.conftest import HOST, running_gateway
 from tests.house.tree import ROOT
-from tests.outside.programs import program
+from tests.outside.programs import LIGHT_JVM, program
 from tests.ports import free_port
 from tests.waiting import eventually
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(600)]
 
 SOURCES = ROOT / "examples/spring-payments/src/main"
-JVM = "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx384m"
+JVM = *LIGHT_JVM, "-Xmx384m"
 START_TIMEOUT_S = 240
 CUSTOMERS = ["ada", "ben", "cem", "dora", "eve"]
 HISTORY = "SELECT version, type, success FROM flyway_schema_history ORDER BY installed_rank"
