@@ -341,6 +341,34 @@ def test_a_failed_request_for_the_topics_settings_neither_lasts_nor_stops_the_si
     assert [last_events(brokers)[key].get("version") for key in "ab"] == [1, 1]
 
 
+@pytest.mark.parametrize("earlier", ["compact", "delete", "delete, no erasure", "0.6.0"])
+def test_the_sink_warns_of_compaction_that_follows_an_erasure(
+    books, brokers, tmp_path, monkeypatch, caplog, earlier
+):
+    def warns():
+        caplog.clear()
+        assert to_kafka(books, brokers, tmp_path) == 0
+        return "delete its position file" in caplog.text
+
+    position = tmp_path / "position"
+    describe_as(monkeypatch, earlier)
+    for _ in range(2):
+        books.put("postings", "a", {})
+    if earlier != "delete, no erasure":
+        books.erase("postings", "a", [0], reason="asked")
+    assert not warns()
+    assert not warns()
+    if earlier == "0.6.0":
+        saved = json.loads(position.read_text())
+        del saved["has_bare_erasure"]
+        position.write_text(json.dumps(saved))
+    describe_as(monkeypatch, "compact")
+    assert [warns(), warns()] == 2 * [earlier in ("delete", "0.6.0")]
+    position.unlink()
+    assert [warns(), warns()] == [False, False]
+    assert last_events(brokers)["a"]["version"] == 1
+
+
 def test_erasures_read_a_block_once_and_repeat_only_their_documents(books, brokers, tmp_path, monkeypatch):
     describe_as(monkeypatch, "compact")
     books.create_table("others")

@@ -97,6 +97,7 @@ class KafkaDestination:
         self._connection_error: KafkaError | None = None
         self._admin: AdminClient | None = None
         self._was_compacted: bool | None = None
+        self._is_first_open = True
         self._topic = topic
         self._properties = {**_DEFAULTS, **properties, **_REQUIRED}
         self._position = position
@@ -112,6 +113,11 @@ class KafkaDestination:
             except KafkaException as error:
                 raise Invalid(f"Kafka's properties are invalid: {error.args[0].str()}") from error
             try:
+                if self._position.has_bare_erasure and self._is_first_open:
+                    self._is_first_open = False
+                    # A broker that does not answer is reported by the next write.
+                    with suppress(KafkaException, DestinationDown, DestinationRefused):
+                        self._note_policy(await asyncio.to_thread(self._cleanup_policy))
                 yield progress
             finally:
                 self._discard_producer()
@@ -142,6 +148,8 @@ class KafkaDestination:
                 # Compaction keeps a key's last event, which must not be the erasure of an older version.
                 async for events in _current_events(ledger, erased):
                     await self._send(events)
+            elif erased:
+                self._position.note_bare_erasure()
 
     async def _send(self, events: Iterable[Event]) -> None:
         """Produce the events, and wait until all are acknowledged.
@@ -221,7 +229,7 @@ class KafkaDestination:
         """
         for _ in range(_DESCRIBE_ATTEMPTS_MAX):
             try:
-                self._was_compacted = "compact" in self._cleanup_policy()
+                self._note_policy(self._cleanup_policy())
             except KafkaException as error:
                 cause = error.args[0]
                 if cause.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
@@ -236,6 +244,15 @@ class KafkaDestination:
                 cause.str(),
             )
         return self._was_compacted
+
+    def _note_policy(self, policy: str) -> None:
+        was_compacted, self._was_compacted = self._was_compacted, "compact" in policy
+        if self._was_compacted and not was_compacted and self._position.has_bare_erasure:
+            _logger.warning(
+                "topic %s is compacted, and earlier erasures of old versions may have replaced current "
+                "documents there: stop the sink, delete its position file, and send all events again",
+                self._topic,
+            )
 
     def _cleanup_policy(self) -> str:
         """Raises KafkaException."""

@@ -26,6 +26,8 @@ class _Saved(Progress, frozen=True):
     """The content of a sink's position file. `destination` is a digest, as an address may hold a secret."""
 
     destination: str | None = None
+    has_bare_erasure: bool = True
+    """Whether an erasure may have been sent without the current document after it, as 0.6.0 always did."""
 
 
 class PositionFile:
@@ -35,7 +37,7 @@ class PositionFile:
         self._path = Path(local_path(path, Invalid))
         self._lock_path = Path(f"{self._path}.lock")
         self._from_seq = from_seq
-        self._progress = _Saved((), str(from_seq - 1) if from_seq else None)
+        self._progress = _Saved((), str(from_seq - 1) if from_seq else None, has_bare_erasure=False)
         self._destination: str | None = None
 
     @asynccontextmanager
@@ -127,6 +129,14 @@ class PositionFile:
         self._save(replace(self._progress, begun=position))
         yield
         self._save(replace(self._own_progress(), position=position, begun=None))
+
+    @property
+    def has_bare_erasure(self) -> bool:
+        return self._progress.has_bare_erasure
+
+    def note_bare_erasure(self) -> None:
+        """Call inside `advancing`, which saves the note together with the position."""
+        self._progress = replace(self._progress, has_bare_erasure=True)
 
     def _save(self, progress: _Saved) -> None:
         try:
