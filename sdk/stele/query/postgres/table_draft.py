@@ -352,7 +352,7 @@ class TableDraft:
         if self.declared != (before or Declaration()) or self.write_once is not None:
             tested = _tested(self.declared, added)
             self._check(self.declared)
-            self._check(tested)
+            self._check(tested, is_stored=False)
             after = None if self.declared == Declaration() else self.declared
             steps.append(Redeclare(name, before, after, after and tested, self.write_once))
         steps += [DropIndex(name, each) for each in dict.fromkeys(self._dropped)]
@@ -371,14 +371,16 @@ class TableDraft:
             steps.append(Redeclare(name, self.declared, noted, noted, follows_changes=bool(steps)))
         return steps
 
-    def _check(self, declaration: Declaration) -> None:
+    def _check(self, declaration: Declaration, *, is_stored: bool = True) -> None:
+        """Raises Invalid. Only a schema that will be stored must fit the foreign keys of other tables."""
         entries = [
             TableEntry(name, "active", declaration=each.declaration) for name, each in self._tables.items()
         ]
         try:
             rules_of(declaration)
             entry = TableEntry(self.table.name, "active", declaration=declaration)
-            References(entries, is_whole=False).check_entry(entry)
+            if is_stored:
+                References(entries, is_whole=False).check_entry(entry)
         except RuleBroken as error:
             raise Invalid(NOT_SUPPORTED, str(error)) from None
 
