@@ -62,7 +62,8 @@ public class FlywayOnStele extends PostgreSQLDatabaseType {
                 new RetryStrategy().doWithRetries(
                         () -> !jdbcTemplate.queryForStringList(lock).isEmpty(),
                         "Interrupted while waiting for the lock",
-                        "Locked. If no migration is running, check what the last one wrote, then: " + unlock);
+                        "Locked. If no migration is running, undo the parts of any migration that the history"
+                                + " does not list, since it will run again. Then: " + unlock);
                 try {
                     return work.call();
                 } finally {
