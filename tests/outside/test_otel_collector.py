@@ -36,7 +36,6 @@ class Collector:
     def __init__(self, folder, receiver):
         self._folder, self._program, self._process = folder, program("otelcol") / "otelcol", None
         self.queue, self._file, self._log = folder / "queue", folder / "audit.log", folder / "collector.log"
-        self.queue.mkdir()
         self._file.touch()
         self.written, self._numbers = [], itertools.count()
         recipe = RECIPE.replace("/var/lib/otelcol", str(folder)).replace("/var/log/app", str(folder))
