@@ -190,17 +190,19 @@ class GrownLedger:
         return 1e6 * (self.node.processor_s() - before_s) / added
 
     async def _overwrite(self) -> int:
-        """Overwrite random documents, and return how many. Raises BenchmarkError if a put is refused."""
         self._check_room()
-        # Not seeded: a repeated run would find its documents in the newest files.
-        result, chance = Measurement(), random.Random()
-        puts = (_put(chance.randrange(self._documents), chance.getrandbits(32)) for _ in count())
-        await keep_busy(
-            self.node.http, puts, result, connections=limits.GROWTH_CONNECTIONS, seconds=self._plan.seconds
-        )
-        if result.refused:
-            raise BenchmarkError(f"{result.refused} puts were refused: {result.first_refusal}")
-        return len(result.latencies_s)
+        return await overwrite(self.node, self._documents, self._plan.seconds)
+
+
+async def overwrite(node: Node, documents: int, seconds: float) -> int:
+    """Overwrite random documents, and return how many. Raises BenchmarkError if a put is refused."""
+    # Not seeded: a repeated run would find its documents in the newest files.
+    result, chance = Measurement(), random.Random()
+    puts = (_put(chance.randrange(documents), chance.getrandbits(32)) for _ in count())
+    await keep_busy(node.http, puts, result, connections=limits.GROWTH_CONNECTIONS, seconds=seconds)
+    if result.refused:
+        raise BenchmarkError(f"{result.refused} puts were refused: {result.first_refusal}")
+    return len(result.latencies_s)
 
 
 async def run(plan: Plan, folder: Path, report: Callable[[str], None], note: Callable[[str], None]) -> None:

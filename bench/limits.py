@@ -71,6 +71,7 @@ SIZE_SMALL_DOCUMENTS: Final = 1_000_000
 SIZE_READS: Final = 200
 """The reads of each kind in a round."""
 SIZE_ROUNDS: Final = 5
+SIZE_EVICTION_PERIOD_S: Final = 0.25
 SIZE_STEP_TIMEOUT_S: Final = 86_400.0
 SIZE_MEMORY_BYTES_MAX: Final = 600_000_000
 

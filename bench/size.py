@@ -10,7 +10,7 @@ import random
 import shutil
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import median
@@ -32,6 +32,9 @@ _LEDGER, _TABLE, _INDEX = "bench", "transfers", "by_account"
 _ERASED = 0
 """The number of the document that is erased and written again. No read asks for it."""
 _READS_HEAD = "| read | cache | small, ms | large, ms | ratio |\n|:--|:--|--:|--:|--:|"
+_UNCACHED_HEAD = (
+    "| documents | overwrites a second, without a page cache | disk reads of each |\n|--:|--:|--:|"
+)
 _READ_BYTES = 1 << 20
 
 Report = Callable[[str], None]
@@ -106,6 +109,11 @@ async def run(plan: growth.Plan, folder: Path, report: Report, note: Report) -> 
             node = stack.enter_context(growth.node_of(plan.commit, place))
             sides.append(_Side(node, await _grow(node, plan, size, note), spent))
             report(sides[-1].row.line(sides[0].row))
+        report(f"\n{_UNCACHED_HEAD}")
+        for side in sides:
+            await side.start()
+            report(await _overwrite_uncached(side, plan.seconds / 2))
+            side.node.stop()
         report(f"\n{costs.HEAD}")
         for side in sides:
             await side.start()
@@ -136,6 +144,27 @@ async def _grow(node: Node, plan: growth.Plan, size: int, note: Report) -> growt
     if len(ledger.rows) == earlier:
         raise BenchmarkError(f"the kept ledger has outgrown {size:,} documents; raise --documents")
     return ledger.rows[-1]
+
+
+async def _overwrite_uncached(side: _Side, seconds: float) -> str:
+    """Overwrite documents while the store is evicted again and again, as on a machine that lacks memory."""
+    store = side.node.data / "store"
+    sync(store)
+    reads, began_s = _disk_reads(store), perf_counter()
+    writing = asyncio.create_task(growth.overwrite(side.node, side.row.documents, seconds))
+    while not writing.done():
+        await asyncio.to_thread(_evict, store)
+        await asyncio.wait([writing], timeout=limits.SIZE_EVICTION_PERIOD_S)
+    writes, elapsed_s = writing.result(), perf_counter() - began_s
+    reads = _disk_reads(store) - reads
+    return f"| {side.row.documents:,} | {writes / elapsed_s:,.0f} | {reads / writes:.1f} |"
+
+
+def _disk_reads(folder: Path) -> int:
+    """The read requests that the folder's disk has completed; 0 on a file system without a block device."""
+    device = folder.stat().st_dev
+    counters = Path(f"/sys/dev/block/{os.major(device)}:{os.minor(device)}/stat")
+    return int(counters.read_text().split()[0]) if counters.exists() else 0
 
 
 async def _drop_index(node: Node) -> None:
@@ -193,7 +222,7 @@ async def _read(sides: Sequence[_Side]) -> None:
 
 def _evict(store: Path) -> None:
     for path in store.glob("*.sst"):
-        with path.open("rb") as file:
+        with suppress(FileNotFoundError), path.open("rb") as file:  # A compaction may delete the file.
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 

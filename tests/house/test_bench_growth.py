@@ -103,4 +103,5 @@ async def test_a_comparison_of_sizes_leaves_a_ledger_whose_fill_continues(tmp_pa
     await size.run(replace(PLAN, sizes=[200, 400]), tmp_path, lines.append, print)
     printed = "\n".join(lines)
     assert [printed.count(each) for each in ("a full backup", "| warm |", "| cold |")] == [2, 3, 3]
+    assert "without a page cache" in printed
     assert [each[:2] for each in await rows_of(replace(PLAN, sizes=[600]), tmp_path)] == [["this", "600"]]
