@@ -27,7 +27,7 @@ from storage.commands import CreateTable, UndropTable
 from storage.database import directory
 from storage.database.cache_sizes import OF_TOOLS, CacheSizes
 from storage.database.engine import Batch, Engine, RaftRows
-from storage.database.sync_mark import read_mark
+from storage.database.sync_mark import drop_unused_mark, read_mark
 from storage.erasure.clearing import Clearing
 from storage.erasure.holds import opened_holds
 from storage.erasure.retention import TableRules
@@ -150,6 +150,7 @@ class Store:
         """
         lock = directory.DirectoryLock(path)
         try:
+            drop_unused_mark(path)
             database = directory.prepare(path, step)
             directory.check_room_to_start(path)
             if not ignore_mark and (loss := lost_writes(path)) is not None:

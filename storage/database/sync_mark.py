@@ -38,6 +38,7 @@ _LAST_INDEX, _LAST_TERM = slice(13, 21), slice(21, 29)
 _VOTE_CHECKSUM, _TERM = slice(0, 4), slice(4, 12)
 _INCARNATION = slice(4, 20)
 _NO_INCARNATION = bytes(16)
+_EMPTY_LOG_INDEX = 1
 
 
 class LogEnd(NamedTuple):
@@ -100,6 +101,30 @@ def read_mark(data_dir: Path) -> Position | None:
 
     Returns None if the file is missing, torn, or belongs to another database. Raises OSError.
     """
+    if (found := _read(data_dir)) is None:
+        return None
+    (created_ns, marked), database = found, data_dir / directory.STORE
+    # A copy from before the first mark has no tag, but most tools keep the times of its files.
+    is_same = (database / directory.TAG).exists() or 0 != created_ns == _created_ns(database)
+    return marked if is_same and marked.log.incarnation != _NO_INCARNATION else None
+
+
+def drop_unused_mark(data_dir: Path) -> None:
+    """Delete the mark of a missing database whose node never took part in a term.
+
+    That node has lost nothing, so it may still bootstrap a cluster. A new term is always synced to the mark.
+    Raises OSError and RestoreUnfinished.
+    """
+    if directory.holds_database(data_dir) or directory.misplaced_databases(data_dir):
+        return
+    if (found := _read(data_dir)) is not None:
+        _, marked = found
+        if marked.log.term == 0 and max(marked.log.last_index, marked.applied_index) <= _EMPTY_LOG_INDEX:
+            (data_dir / directory.SYNCED).unlink()
+
+
+def _read(data_dir: Path) -> tuple[int, Position] | None:
+    """The database's time of creation and the position in the mark; None if it is missing or torn."""
     try:
         with (data_dir / directory.SYNCED).open("rb") as file:
             body, checksum = file.read(_BODY.size), file.read(_CHECKSUM_SIZE_BYTES)
@@ -108,10 +133,7 @@ def read_mark(data_dir: Path) -> Position | None:
     if checksum != _checksum(body):
         return None
     created_ns, sequence, applied_index, *log = _BODY.unpack(body)
-    marked, database = Position(sequence, applied_index, LogEnd(*log)), data_dir / directory.STORE
-    # A copy from before the first mark has no tag, but most tools keep the times of its files.
-    is_same = (database / directory.TAG).exists() or 0 != created_ns == _created_ns(database)
-    return marked if is_same and marked.log.incarnation != _NO_INCARNATION else None
+    return created_ns, Position(sequence, applied_index, LogEnd(*log))
 
 
 def _created_ns(database: Path) -> int:

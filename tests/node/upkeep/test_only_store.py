@@ -1,5 +1,6 @@
 """A node neither deletes nor replaces the only store, and a damaged Raft log does not lock a journal away."""
 
+import os
 import shutil
 from contextlib import closing
 from dataclasses import replace
@@ -104,6 +105,23 @@ def test_a_member_remembers_the_loss_of_its_database(node, data, tmp_path, loss)
         for each in data.glob("kept-*"):
             each.rename(tmp_path / "away")
         assert directory.must_rejoin(data)
+
+
+@pytest.mark.parametrize("is_torn", [False, True])
+def test_a_node_that_never_met_its_peers_has_lost_nothing(tmp_path, original, is_torn):
+    peers = tuple(map(Peer.parse, PEERS))
+    first = ServedNode(original).config
+    member = replace(first, peers=peers, log_key_file=first.log_key_path, data_dir=tmp_path / "data")
+    with closing(open_store(member, silent)) as store:
+        log = DurableLog(store.raft_rows)
+        log.append_new(0, Kind.NO_OP, b"")
+        log.identity.draw(os.urandom)
+        store.raft_rows.sync()
+    shutil.rmtree(member.data_dir / "store")
+    if is_torn:
+        os.truncate(member.data_dir / "synced", 9)
+    assert not has_ledger(member)
+    assert directory.must_rejoin(member.data_dir) == is_torn
 
 
 def test_a_store_inside_the_store_is_named(node, data):
