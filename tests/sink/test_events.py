@@ -369,6 +369,26 @@ def test_the_sink_warns_of_compaction_that_follows_an_erasure(
     assert last_events(brokers)["a"]["version"] == 1
 
 
+@pytest.mark.parametrize("erases_later", [False, True])
+def test_a_position_of_060_causes_no_warning_before_the_first_erasure(
+    books, brokers, tmp_path, monkeypatch, caplog, erases_later
+):
+    describe_as(monkeypatch, "compact")
+    for _ in range(2):
+        books.put("postings", "a", {})
+    assert to_kafka(books, brokers, tmp_path) == 0
+    position = tmp_path / "position"
+    saved = json.loads(position.read_text())
+    del saved["has_bare_erasure"]
+    position.write_text(json.dumps(saved))
+    if erases_later:
+        books.erase("postings", "a", [0], reason="asked")
+    for _ in range(2):
+        assert to_kafka(books, brokers, tmp_path) == 0
+    assert "position file" not in caplog.text
+    assert last_events(brokers)["a"]["version"] == 1
+
+
 def test_erasures_read_a_block_once_and_repeat_only_their_documents(books, brokers, tmp_path, monkeypatch):
     describe_as(monkeypatch, "compact")
     books.create_table("others")

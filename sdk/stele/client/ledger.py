@@ -218,6 +218,7 @@ class Ledger:
     _next_run = delegate(Transactions.next_run)
     _bulk_target = delegate(Transactions.bulk_target)
     _inventory = delegate(Inventories.inventory)
+    _first_erasure_seq = delegate(Inventories.first_erasure_seq)
     _whoami = delegate(LedgerSession.whoami)
     _stored_pages = delegate(Inventories.stored_pages)
 

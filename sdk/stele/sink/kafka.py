@@ -106,6 +106,7 @@ class KafkaDestination:
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
         brokers = sorted(each.strip() for each in self._properties["bootstrap.servers"].split(","))
         async with self._position.open(ledger, tables, f"{','.join(brokers)}/{self._topic}") as progress:
+            await self._position.rule_out_bare_erasure(ledger)
             try:
                 self._producer = Producer(
                     {**self._properties, "logger": _logger, "error_cb": self._note_error}

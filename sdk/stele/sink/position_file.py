@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import logging
 from collections.abc import AsyncIterator, Iterator
-from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
+from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
 
-from stele.client import Invalid, Ledger, LedgerReplaced, PositionLost
+from stele.client import Invalid, Ledger, LedgerReplaced, PositionLost, SteleError
 from stele.common.files import write_whole
 from stele.common.local_paths import local_path
 from stele.common.system import lock_file
@@ -137,6 +137,15 @@ class PositionFile:
     def note_bare_erasure(self) -> None:
         """Call inside `advancing`, which saves the note together with the position."""
         self._progress = replace(self._progress, has_bare_erasure=True)
+
+    async def rule_out_bare_erasure(self, ledger: Ledger) -> None:
+        """Clear `has_bare_erasure` if no block that may have been sent is an erasure."""
+        saved = self._progress
+        if saved.has_bare_erasure:
+            with suppress(SteleError):  # The note then stays, which only causes a warning.
+                first_seq = await ledger._first_erasure_seq()
+                if first_seq is None or first_seq > max(seq_of(saved.position), seq_of(saved.begun)):
+                    self._progress = replace(saved, has_bare_erasure=False)
 
     def _save(self, progress: _Saved) -> None:
         try:

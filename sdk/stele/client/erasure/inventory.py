@@ -18,6 +18,7 @@ from stele.client.session import LedgerSession, name_and_id
 from stele.query.errors import QueryInvalid
 from stele.query.syntax.tokens import tokenize
 from stele.wire.inventory import (
+    ErasureBlocks,
     Inventory,
     StoredRevision,
     StoredRevisions,
@@ -138,6 +139,11 @@ class Inventories:
                 "or auditor on the whole ledger",
             )
             raise
+
+    async def first_erasure_seq(self) -> int | None:
+        """The block of the ledger's oldest erasure; None if it has none."""
+        page = await self._session.get("/erasures", ErasureBlocks, {"limit": "1"})
+        return page.erasures[0].seq if page.erasures else None
 
     async def stored_pages(
         self, table: str, read_seq: int | None, query: dict[str, str]
