@@ -8,6 +8,7 @@ import asyncio
 import os
 import random
 import shutil
+import sys
 import tempfile
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, suppress
@@ -221,6 +222,8 @@ async def _read(sides: Sequence[_Side]) -> None:
 
 
 def _evict(store: Path) -> None:
+    if sys.platform != "linux":
+        raise BenchmarkError("this benchmark needs Linux, to empty the page cache")
     for path in store.glob("*.sst"):
         with suppress(FileNotFoundError), path.open("rb") as file:  # A compaction may delete the file.
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
