@@ -118,6 +118,8 @@ class Site:
         self.start(ServedNode(folder, self._settings))
         self.node.ledger("books", "t")
         succeeds(self.stele("policy", "make", "books", "--required", 1, "-o", self.policy))
+        # A backup of a ledger that has never been signed fails a policy that names the ledger.
+        succeeds(self.stele("verify", "books", "--policy", self.policy))
 
     def start(self, node):
         self.node = self._running.enter_context(node)

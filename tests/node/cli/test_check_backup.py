@@ -13,7 +13,7 @@ import msgspec
 import pyrage
 import pytest
 
-from node.cli import check_backup_command, stored_journals
+from node.cli import checked_restore, stored_journals
 from node.cli.main import app
 from node.trust.keys.key_rotation import add_log_key, rotate_log, rotate_replica
 from node.upkeep.recovery import recover
@@ -277,7 +277,7 @@ def test_wrong_usage_and_a_full_disk_are_not_called_damage(made, check, tmp_path
     for arguments in ([place], [place, tmp_path / "absent"], [place, made / "identity"], [tmp_path, policy]):
         assert check(*arguments)[0] == 2
     assert check(place, policy, options=["--backup", "absent"])[0] == 2
-    with patch.object(check_backup_command, "upgrade_closed", side_effect=OSError(28, "No space left")):
+    with patch.object(checked_restore, "upgrade_closed", side_effect=OSError(28, "No space left")):
         assert check(place, policy)[0] == 74
     monkeypatch.setattr(directory, "free_size_bytes", lambda _: 1 << 20)
     assert check(place, policy)[0] == 74

@@ -128,7 +128,7 @@ def test_a_restored_cluster_starts_only_with_its_data(stopped: ServedNode) -> No
             node.begin()
         node.halt()
 
-    check_refused(ConfigInvalid, "steled recover first")
+    check_refused(ConfigInvalid, "steled restore first")
     with pytest.raises(NotAStore, match="restore a backup first"):
         recover(ServedNode(stopped.directory, settings).config, "a fire", lambda: None)
     assert not folder.exists()
