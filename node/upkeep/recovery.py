@@ -275,11 +275,13 @@ def _open_own(config: Config, progress: Progress) -> Store:
     cache_sizes = CacheSizes.within(config.cache_mib)
     if not config.is_restored:
         return Store.open(config.data_dir, progress=progress, cache_sizes=cache_sizes)
+    has_database = directory.holds_database(config.data_dir)
+    command = "recover" if has_database else "restore"
     missing = ConfigInvalid(
         f"join: {config.data_dir} has no data of {config.node_id}, and peers names no other node. Run "
-        "steled restore first; to join a running cluster, name its members in peers"
+        f"steled {command} first; to join a running cluster, name its members in peers"
     )
-    if not directory.holds_database(config.data_dir):
+    if not has_database:
         raise missing
     store = Store.open(config.data_dir, progress=progress, cache_sizes=cache_sizes)
     try:

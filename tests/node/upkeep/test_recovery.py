@@ -129,7 +129,7 @@ def test_a_restored_cluster_starts_only_with_its_data(stopped: ServedNode) -> No
         node.halt()
 
     check_refused(ConfigInvalid, "steled restore first")
-    with pytest.raises(NotAStore, match="restore a backup first"):
+    with pytest.raises(NotAStore, match="run steled restore"):
         recover(ServedNode(stopped.directory, settings).config, "a fire", lambda: None)
     assert not folder.exists()
     (folder / "restoring").mkdir(parents=True)
