@@ -66,7 +66,7 @@ def odbc(_folder):
 def pgx(folder):
     found = shutil.which("go") and (GO_PACKAGES / "src/github.com/jackc/pgx/v4").exists()
     needs(found, "golang-go and golang-github-jackc-pgx-v4-dev")
-    settings = {"GOPATH": str(GO_PACKAGES), "GO111MODULE": "off", "GOFLAGS": ""}
+    settings = {"GOPATH": str(GO_PACKAGES), "GO111MODULE": "off", "GOFLAGS": "", "CGO_ENABLED": "0"}
     run("go", "build", "-o", folder / "transfer", CLIENTS / "transfer.go", env=os.environ | settings)
     return (folder / "transfer",)
 

@@ -5,6 +5,7 @@ Tests download nothing.
 """
 
 import hashlib
+import os
 import shutil
 import subprocess
 import sys
@@ -55,7 +56,8 @@ def build(name):
         command = ["go", "build", "-o", f"{target}/", *patterns]
     else:
         command = ["mvn", "-B", "-q", "dependency:copy-dependencies", f"-DoutputDirectory={target}"]
-    subprocess.run(command, cwd=source, check=True, timeout=_BUILD_TIMEOUT_S)
+    environment = {**os.environ, "CGO_ENABLED": "0"}  # conda-forge's Go looks for a C compiler of its own.
+    subprocess.run(command, cwd=source, env=environment, check=True, timeout=_BUILD_TIMEOUT_S)
     (BUILT / f"{name}.sha256").write_text(_digest(name))
 
 
