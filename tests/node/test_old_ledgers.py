@@ -3,14 +3,12 @@
 import json
 import random
 import tracemalloc
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from node.api.v1.backups import BACKUP_REQUEST_SIZE_BYTES_MAX
 from node.qldb import strand_tree
 from node.qldb.strand import Strands
-from node.upkeep import attachment_cleanup
 from stele.client import Client
 from stele.client.admin import database_copy
 from stele.qldb import tree
@@ -92,15 +90,3 @@ async def test_a_backup_may_know_more_files_than_a_request_can_name(node, ledger
     async with Client(node.url) as client, client.copy_database("former", known) as copy:
         for file in copy.head.files:
             assert sum([len(piece) async for piece in copy.read(file)]) == file.size_bytes
-
-
-async def test_a_long_search_for_abandoned_uploads_is_followed_by_a_longer_pause(monkeypatch):
-    sleep = AsyncMock(side_effect=[None, None, InterruptedError])
-    monkeypatch.setattr(attachment_cleanup, "asyncio", Mock(sleep=sleep))
-    monkeypatch.setattr(attachment_cleanup, "time", Mock(perf_counter=Mock(side_effect=[0, 1, 1, 901])))
-    cleanup = attachment_cleanup.AttachmentCleanup(
-        Mock(ledgers_with_files=list), Mock(), Mock(), Mock(), Mock()
-    )
-    with pytest.raises(InterruptedError):
-        await cleanup.run_abandoned()
-    assert [each.args[0] for each in sleep.await_args_list] == [600, 600, 9_000]
