@@ -16,7 +16,7 @@ _logger = logging.getLogger("stele")
 _URL = re.compile(r"\s*([A-Za-z][\w+.-]+:(?:[A-Za-z][\w+.-]*:)*)[/\\]")
 """Matches a URL, also after Path has folded its slashes. A single letter is a drive of Windows."""
 
-_MISTYPED_URL = re.compile(r"(?i)\s*(s3a?|gs|az|azure|adl|abfss?|https?|file):")
+_SCHEME = re.compile(r"(?i)\s*(s3a?|gs|az|azure|adl|abfss?|https?|file):")
 
 Refusal = Callable[[str], Exception]
 
@@ -41,21 +41,26 @@ def local_path(
 def path_unless_url(place: str | os.PathLike[str], error: Refusal = UsageError) -> str | None:
     """For a place that may be a URL: return its local path, or None if it is a URL.
 
-    Raises `error` for a mistyped URL, unless a file or folder has that name.
+    Raises `error` for a mistyped URL, unless a file or folder has that name. A name without a slash after
+    the scheme, such as `azure:daily`, is a local path, with a warning in the log.
     """
     text = os.fsdecode(place)
     if "://" in text and not os.path.splitdrive(text)[0]:
         return None
-    if _URL.match(text) or _MISTYPED_URL.match(text):
+    if _URL.match(text):
         refusal = f"{text} is not a valid URL: write :// after the scheme, or ./ before a folder"
         return _existing(text, error(refusal))
-    return local_path(text, error)
+    return _warned_of(text) if _SCHEME.match(text) else local_path(text, error)
 
 
 def _existing(text: str, refusal: Exception) -> str:
     # Without two slashes, the text may name a new file in a folder such as `logs:`.
     if not os.path.exists(text if "://" in text else PurePath(text).parts[0]):
         raise refusal
+    return _warned_of(text)
+
+
+def _warned_of(text: str) -> str:
     path = os.path.abspath(text)
     _warn_once(path)
     return path
