@@ -30,6 +30,7 @@ from consensus.wire.handshake import Hello, KnownMembership, RecoveryProof
 from consensus.wire.links import Inbound, Outbound
 from consensus.wire.listening import listen
 from consensus.wire.tls import MutualTls
+from stele.common.sockets import outgoing_socket
 
 logger = logging.getLogger(__name__)
 
@@ -305,7 +306,9 @@ class TcpTransport:
             found = await loop.getaddrinfo(*link.address, type=socket.SOCK_STREAM)
             await loop.create_connection(
                 lambda: link,
-                sock=await start_connection(found, happy_eyeballs_delay=_NEXT_ADDRESS_AFTER_S),
+                sock=await start_connection(
+                    found, happy_eyeballs_delay=_NEXT_ADDRESS_AFTER_S, socket_factory=outgoing_socket
+                ),
                 ssl=None if self._tls is None else self._tls.client_context(),
                 # No host name: the certificate is checked for the member's URI.
                 server_hostname=None if self._tls is None else "",

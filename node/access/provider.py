@@ -23,6 +23,7 @@ from node.problems import Problem
 from stele.client.errors import Invalid
 from stele.client.transport.proxies import reason_of, service_session
 from stele.common.files import NotPrivate, read_private
+from stele.common.sockets import outgoing_socket
 
 REQUEST_TIMEOUT_S = 5.0
 RESPONSE_SIZE_BYTES_MAX = 512 << 10
@@ -121,7 +122,7 @@ class Provider:
         if not self._config.oidc_issuer:
             return
         async with service_session(
-            connector=aiohttp.TCPConnector(ssl=self._tls, force_close=True),
+            connector=aiohttp.TCPConnector(ssl=self._tls, force_close=True, socket_factory=outgoing_socket),
             timeout=aiohttp.ClientTimeout(total=REQUEST_TIMEOUT_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             headers={"Accept": "application/json, application/jwk-set+json", "Accept-Encoding": "identity"},

@@ -30,6 +30,7 @@ from node.console.cookies import stored_token
 from node.problems import TYPE_PREFIX, Problem
 from node.upkeep.open_files import connections_max
 from stele.client.transport.route import is_downgrade
+from stele.common.sockets import outgoing_socket
 from stele.local.folder import open_folder, socket_path
 from stele.wire import errors
 from stele.wire.access import Whoami
@@ -242,7 +243,7 @@ class OwnApi:
 
 def _connector(config: Config) -> aiohttp.BaseConnector:
     if not config.is_local:
-        return aiohttp.TCPConnector(limit=0)
+        return aiohttp.TCPConnector(limit=0, socket_factory=outgoing_socket)
     folder = open_folder(config.data_dir)
     try:
         return aiohttp.UnixConnector(str(socket_path(folder)), limit=0)

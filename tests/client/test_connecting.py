@@ -1,10 +1,13 @@
-"""How long a client waits for a connection: not for a host that is gone, but for a slow handshake."""
+"""Opening a connection: a host that is gone, a slow handshake, and an early reset."""
 
 from __future__ import annotations
 
 import asyncio
+import gc
+import os
 import socket
 import ssl
+import struct
 import threading
 from pathlib import Path
 
@@ -60,3 +63,34 @@ async def test_a_slow_handshake_is_waited_for(tmp_path: Path, monkeypatch: pytes
             assert answered.status == 204
         await answering
     await made.close()
+
+
+@pytest.mark.parametrize("is_forked", [False, True])
+def test_a_reset_connection_does_not_close_the_file_that_reuses_its_descriptor(is_forked):
+    uvloop = pytest.importorskip("uvloop")
+    listener = socket.create_server(("127.0.0.1", 0))
+    made = Connections(None, ssl.create_default_context())
+    sockets = []
+
+    class Resetting(uvloop.Loop):
+        async def sock_connect(self, opened, address):
+            await super().sock_connect(opened, address)
+            sockets.append((opened, opened.fileno()))
+            with listener.accept()[0] as accepted:
+                accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+
+    async def connect():
+        with pytest.raises(aiohttp.ClientConnectionError):
+            await made.session().get(f"https://127.0.0.1:{listener.getsockname()[1]}")
+        await made.close()
+
+    with listener, listener.dup() as other:
+        uvloop.run(connect(), loop_factory=Resetting)
+        descriptor = sockets[0][1]
+        os.dup2(other.fileno(), descriptor)
+        if is_forked:
+            made._after_fork()
+        sockets.clear()
+        gc.collect()
+        assert os.path.sameopenfile(descriptor, other.fileno())
+        os.close(descriptor)

@@ -15,6 +15,7 @@ from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from stele.common.child_process import module_command
+from stele.common.sockets import OutgoingSocket
 from stele.local import folder as files
 from stele.wire.errors import FolderUnusable
 
@@ -101,7 +102,7 @@ class FolderUser:
         with self._explained():
             return self._identity()
 
-    async def connect(self) -> socket.socket:
+    async def connect(self) -> OutgoingSocket:
         """A connection to the node."""
         with self._explained():
             for _ in range(_STARTS_MAX):
@@ -115,13 +116,13 @@ class FolderUser:
                 await self._start()
             raise FolderUnusable(f"its node ends again and again; see {files.LOG} in the folder")
 
-    async def _connect_if_served(self) -> socket.socket | None:
+    async def _connect_if_served(self) -> OutgoingSocket | None:
         address = files.socket_path(self._opened())
         if not address.exists():
             return None
         await self._be_counted()
         with ExitStack() as unless_connected:
-            connection = unless_connected.enter_context(socket.socket(socket.AF_UNIX))
+            connection = unless_connected.enter_context(OutgoingSocket(socket.AF_UNIX))
             connection.setblocking(False)
             if connection.connect_ex(str(address)) != 0:
                 return None

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 import socket
 import ssl
 import warnings
@@ -26,6 +25,7 @@ from stele.client.forks import notice_fork, watch_forks
 from stele.client.limits import CONNECT_TIMEOUT_S, CONNECTIONS_MAX, HANDSHAKE_TIMEOUT_S
 from stele.client.transport.local import FolderConnector
 from stele.client.transport.proxies import proxy_to_cluster
+from stele.common.sockets import OutgoingSocket, outgoing_socket
 
 if TYPE_CHECKING:
     from stele.local.user import FolderUser
@@ -98,22 +98,23 @@ async def sent_once(
         raise _ConnectionLost(str(error)) from error
 
 
-def impatient_socket(address: Any) -> socket.socket:
+def impatient_socket(address: Any) -> OutgoingSocket:
     """A socket for aiohttp that gives up after CONNECT_TIMEOUT_S without a TCP connection.
 
     aiohttp's `sock_connect` includes the TLS handshake, which needs a longer limit.
     """
-    family, kind, protocol, _, _ = address
-    opened = socket.socket(family=family, type=kind, proto=protocol)
+    opened = outgoing_socket(address)
     asyncio.get_running_loop().call_later(CONNECT_TIMEOUT_S, _end_unless_connected, opened)
     return opened
 
 
-def _end_unless_connected(opened: socket.socket) -> None:
+def _end_unless_connected(opened: OutgoingSocket) -> None:
+    if not opened.is_open():
+        return
     try:
         opened.getpeername()
     except OSError:
-        with contextlib.suppress(OSError):  # It is closed already.
+        with contextlib.suppress(OSError):  # The attempt has failed already.
             opened.shutdown(socket.SHUT_RDWR)
 
 
@@ -128,7 +129,7 @@ class Connections:
         self._headers = dict(headers or {})
         self._session: aiohttp.ClientSession | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
-        self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+        self._sockets: weakref.WeakSet[OutgoingSocket] = weakref.WeakSet()
         watch_forks(self)
 
     def session(self) -> aiohttp.ClientSession:
@@ -189,9 +190,7 @@ class Connections:
     def _drop(self) -> None:
         """Close the sockets directly: the event loop that owned the connections has ended."""
         for each in list(self._sockets):
-            descriptor = each.detach()
-            if descriptor >= 0:
-                os.close(descriptor)
+            each.close_descriptor()
         self._sockets.clear()
         if self._session is not None:
             self._session.detach()

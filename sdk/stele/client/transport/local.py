@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,6 +15,7 @@ from aiohttp.client_proto import ResponseHandler
 from stele.client.errors import FolderUnusable
 from stele.client.limits import CONNECTIONS_MAX
 from stele.common.local_paths import local_path
+from stele.common.sockets import OutgoingSocket
 from stele.common.system import IS_UNIX, needs_unix
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ def user_of(endpoint: str) -> FolderUser:
 class FolderConnector(aiohttp.BaseConnector):
     """Connects to a local ledger's server process by Unix socket. `on_socket` gets each new socket."""
 
-    def __init__(self, user: FolderUser, on_socket: Callable[[socket.socket], None]) -> None:
+    def __init__(self, user: FolderUser, on_socket: Callable[[OutgoingSocket], None]) -> None:
         super().__init__(limit=CONNECTIONS_MAX)
         self._user = user
         self._on_socket = on_socket
@@ -63,7 +63,7 @@ class FolderConnector(aiohttp.BaseConnector):
             if not self.is_served:
                 (await self._connect()).close()
 
-    async def _connect(self) -> socket.socket:
+    async def _connect(self) -> OutgoingSocket:
         """Call with `_connecting`, or each waiting request would launch a process."""
         self.is_served = False
         connected = await self._user.connect()

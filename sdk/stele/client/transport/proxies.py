@@ -7,10 +7,18 @@ from ipaddress import ip_address
 from typing import Any
 from urllib.request import getproxies, proxy_bypass
 
-from aiohttp import ClientHandlerType, ClientHttpProxyError, ClientRequest, ClientResponse, ClientSession
+from aiohttp import (
+    ClientHandlerType,
+    ClientHttpProxyError,
+    ClientRequest,
+    ClientResponse,
+    ClientSession,
+    TCPConnector,
+)
 from yarl import URL
 
 from stele.client.errors import Invalid
+from stele.common.sockets import outgoing_socket
 
 
 def proxy_to_cluster() -> URL | None:
@@ -26,6 +34,8 @@ def service_session(**options: Any) -> ClientSession:
 
     Each request takes the proxy of `proxy_to_service`, and so may raise Invalid.
     """
+    if "connector" not in options:
+        options["connector"] = TCPConnector(socket_factory=outgoing_socket)
     return ClientSession(middlewares=[_through_proxy], **options)
 
 
