@@ -201,7 +201,7 @@ def test_a_path_may_hold_bytes():
     assert [*map(local_path, os.scandir(b"."))] == ["./a"]
 
 
-@pytest.mark.parametrize("place", ["s3:/b/x", "S3:/b", "gcs:/b", "gcs://b", "file:/b", "://b"])
+@pytest.mark.parametrize("place", ["s3:/b/x", "S3:/b", "s3:b", "gcs:/b", "gcs://b", "file:/b", "://b"])
 @pytest.mark.parametrize(
     ("call", "error"),
     [
@@ -217,9 +217,12 @@ def test_a_mistyped_url_of_a_store_does_not_become_a_folder(call, error, place):
     assert not os.listdir()
 
 
-@pytest.mark.parametrize("name", ["s3:b", "azure:daily", "file:nightly", "AZ:1"])
+@pytest.mark.parametrize("name", ["azure:daily", "file:nightly", "AZ:1"])
 def test_a_name_that_begins_like_a_url_is_a_folder_with_a_warning(here, name, caplog):
+    with pytest.raises(UsageError):
+        Place(name)
     Repository(name, create=True)
+    folder_at(name)
     assert os.listdir() == [name]
     assert str(here / name) in caplog.text
 

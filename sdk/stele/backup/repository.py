@@ -24,7 +24,7 @@ from obstore.store import GCSStore, LocalStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, find_files, list_files, open_folder, replace_file
 from stele.common.drafts import is_draft
-from stele.common.local_paths import path_unless_url
+from stele.common.local_paths import BACKUP_SCHEMES, path_unless_url
 from stele.common.object_store import (
     explain,
     is_archived,
@@ -364,7 +364,7 @@ class Repository:
             raise RepositoryFailed(
                 f"{place!r} is not a valid backup location: give a directory, or s3://bucket/folder"
             )
-        self._is_local = path_unless_url(place, RepositoryFailed) is not None
+        self._is_local = path_unless_url(place, RepositoryFailed, BACKUP_SCHEMES) is not None
         try:
             if self._is_local and not create and not Path(place).exists():
                 raise RepositoryFailed(f"there is no directory {place}")

@@ -18,6 +18,8 @@ _URL = re.compile(r"\s*([A-Za-z][\w+.-]+:(?:[A-Za-z][\w+.-]*:)*)[/\\]")
 
 _SCHEME = re.compile(r"(?i)\s*(s3a?|gs|az|azure|adl|abfss?|https?|file):")
 
+BACKUP_SCHEMES = ("s3:", "gs:", "az:", "http:", "https:")
+
 Refusal = Callable[[str], Exception]
 
 
@@ -38,16 +40,18 @@ def local_path(
     return os.path.abspath(text) if _URL.match(str(PurePath(text))) else text
 
 
-def path_unless_url(place: str | os.PathLike[str], error: Refusal = UsageError) -> str | None:
+def path_unless_url(
+    place: str | os.PathLike[str], error: Refusal = UsageError, schemes: tuple[str, ...] | None = None
+) -> str | None:
     """For a place that may be a URL: return its local path, or None if it is a URL.
 
-    Raises `error` for a mistyped URL, unless a file or folder has that name. A name without a slash after
-    the scheme, such as `azure:daily`, is a local path, with a warning in the log.
+    Raises `error` for a mistyped URL, unless a file or folder has that name. If `schemes` are given, a name
+    such as `azure:daily` with another scheme is a local path, with a warning in the log.
     """
     text = os.fsdecode(place)
     if "://" in text and not os.path.splitdrive(text)[0]:
         return None
-    if _URL.match(text):
+    if _URL.match(text) or (_SCHEME.match(text) if schemes is None else text.startswith(schemes)):
         refusal = f"{text} is not a valid URL: write :// after the scheme, or ./ before a folder"
         return _existing(text, error(refusal))
     return _warned_of(text) if _SCHEME.match(text) else local_path(text, error)
