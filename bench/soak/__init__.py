@@ -15,7 +15,8 @@ step. It exits with 1 unless all of these conditions hold:
 - Every step, put and verified read succeeded. No node ended by itself, or failed to stop cleanly.
 - The journal has each acknowledged write once, and agrees with the checkpoints that were saved after each
   step. It lacks the erased and expired contents.
-- The restore lacks at most the last five seconds of acknowledged writes, and has each earlier write once.
+- The archive has no gap. The restore lacks at most the last five seconds of acknowledged writes, and has each
+  earlier write once.
 - In the cluster and in the restore, each account's proved count and sum match the journal's rows.
 - No more than five seconds passed without an acknowledged write.
 - `fsck` finds no damage, and memory and threads stay within the bounds of the chaos tests.

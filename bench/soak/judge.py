@@ -16,6 +16,13 @@ from chaos.checkers.journal import Journal, Revision
 from chaos.history import Operation
 
 LACKING_S_MAX = 5.0
+INTERRUPTED = "the put was open when all nodes were lost"
+
+
+def without_last_puts(history: Sequence[Operation], record: Record) -> list[Operation]:
+    """Omits the puts that the loss of all nodes has interrupted, unless they had waited long."""
+    since_s = record.elapsed_s - limits.SOAK_PAUSE_S_MAX
+    return [each for each in history if each.error != INTERRUPTED or record.at_s(each.invoked_ns) < since_s]
 
 
 def gaps_s(history: Sequence[Operation], record: Record) -> Iterator[tuple[float, float]]:
@@ -35,6 +42,8 @@ def check_service(history: Sequence[Operation], record: Record) -> Iterator[Anom
     yield from (Anomaly("every put succeeds", each.error) for each in history if each.outcome != "ok")
     if not record.verified_reads:
         yield Anomaly("reads are verified", "none was")
+    elif record.verified_s < record.elapsed_s - limits.ANSWER_TIMEOUT_S:
+        yield Anomaly("reads are verified", f"none was after minute {record.verified_s / 60:.1f}")
     if not record.proved_sums:
         yield Anomaly("sums are proved", "none was")
 

@@ -8,7 +8,7 @@ from decimal import Decimal
 from functools import partial
 from itertools import count, cycle
 from pathlib import Path
-from time import monotonic_ns
+from time import monotonic_ns, time
 
 from bench import limits
 from bench.connection import BenchmarkError
@@ -16,14 +16,14 @@ from bench.large_ledger.nodes import Node
 from bench.maintenance.cluster import LEDGER
 from bench.maintenance.writer import Writes, write_steadily
 from bench.payments.workload import TABLE, Payment
+from bench.soak.judge import INTERRUPTED
 from bench.soak.payments import Sums, add, proved_sums, stored
 from bench.soak.record import Record, Usage
 from bench.soak.steps import Soak
 from chaos.checkers import leaks
 from chaos.history import HistoryFile, Operation, Write
+from chaos.lab.archive import chains_in
 from stele.client import Client, SteleError, TrustPolicy
-
-INTERRUPTED = "the put was open when all nodes were lost"
 
 
 @asynccontextmanager
@@ -82,12 +82,19 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             if acknowledged:
                 with record.attempt("a verified read"):
                     await next(reads)(Payment.of(chance.choice(acknowledged)))
+                    record.verified_s = record.now_s()
 
     async def sample() -> None:
         while not stopped.is_set():
             for node in list(soak.cluster.nodes):
                 with suppress(BenchmarkError, OSError):  # The node has stopped, or has just deleted a file.
                     await asyncio.to_thread(_sample, node, record)
+            await asyncio.sleep(limits.SOAK_SAMPLE_PERIOD_S)
+
+    async def watch_archive() -> None:
+        while not stopped.is_set():
+            with record.attempt("a look at the archive"):
+                await asyncio.to_thread(_sample_archive, soak.archive, record)
             await asyncio.sleep(limits.SOAK_SAMPLE_PERIOD_S)
 
     trust = TrustPolicy.parse(soak.policy.read_text())
@@ -98,8 +105,8 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             asyncio.TaskGroup() as tasks,
         ):
             record.began_ns = monotonic_ns()
-            works = write_steadily(put, soak.plan.rate_per_s, stopped, Writes()), read(), sample()
-            begun = [*map(tasks.create_task, works)]
+            writing = write_steadily(put, soak.plan.rate_per_s, stopped, Writes())
+            begun = [*map(tasks.create_task, (writing, read(), sample(), watch_archive()))]
             try:
                 yield
             finally:
@@ -108,6 +115,15 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
                 if record.lost_s is not None:  # No node will respond.
                     for each in begun:
                         each.cancel()
+
+
+def _sample_archive(archive: Path, record: Record) -> None:
+    """Raises BenchmarkError after a gap."""
+    now_s, chains = time(), chains_in(archive)
+    if len(chains) > 1:
+        raise BenchmarkError("the archive has a gap")
+    if chains and chains[0].bases:
+        record.archive_lag_s = max(record.archive_lag_s, now_s - chains[0].until_us / 1e6)
 
 
 def _sample(node: Node, record: Record) -> None:

@@ -82,6 +82,8 @@ def _summary(
         "of payments into a table with a provable index.",
         f"A client verified {record.verified_reads:,} reads and {record.proved_sums:,} sums",
         "under a trust policy.",
+        "An archiver ran from the second upgrade on. Sampled every second, the archive was at most",
+        f"{record.archive_lag_s:.1f} seconds behind.",
         "In the end, all nodes and the archiver were killed under load."
         if record.lost_s is not None
         else "The run ended before the planned loss of all nodes.",

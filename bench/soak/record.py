@@ -51,6 +51,10 @@ class Record:
     elapsed_s: float = 0.0
     verified_reads: int = 0
     proved_sums: int = 0
+    verified_s: float = 0.0
+    """When the last verified read ended."""
+    archive_lag_s: float = 0.0
+    """The largest sampled age of the archive's newest segment."""
     lost_s: float | None = None
     """When all nodes and the archiver were killed."""
     lacking_s: float | None = None

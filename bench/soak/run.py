@@ -66,7 +66,7 @@ async def run(plan: Plan, data: Path, report: Callable[[str], None]) -> None:
                 sums = await all_sums(soak.spared, soak.policy)
             await _audit(soak, folder / _EXPORT, report)
     history, export = list(read_history(folder / _HISTORY)), folder / _EXPORT
-    ended = [each for each in history if each.error != load.INTERRUPTED]
+    ended = judge.without_last_puts(history, record)
     restored = partial(replicas.revisions_of, folder / _RESTORED)
     record.failures += [
         *verdict("the puts", lambda: judge.check_writes(history, replicas.revisions_of(export, TABLE))),

@@ -2,6 +2,7 @@
 
 from contextlib import ExitStack
 from decimal import Decimal
+from time import monotonic_ns
 from unittest.mock import AsyncMock, Mock
 from xml.etree import ElementTree
 
@@ -13,7 +14,7 @@ from bench.connection import BenchmarkError
 from bench.documents import key
 from bench.large_ledger.nodes import Code
 from bench.maintenance.cluster import loaded_document
-from bench.soak import judge, page, run, steps
+from bench.soak import judge, load, page, run, steps
 from bench.soak.record import Event, Plan, Record, Usage
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Revision
@@ -128,6 +129,24 @@ def test_a_failed_put_does_not_end_a_pause():
     ]
 
 
+def test_the_loss_of_all_nodes_excuses_neither_a_hung_put_nor_a_hung_read():
+    record = Record(began_ns=0, elapsed_s=100, verified_reads=1, verified_s=10)
+    hung, last = (replace(put(second, "unknown"), error=judge.INTERRUPTED) for second in (90, 99))
+    assert judge.without_last_puts([hung, last], record) == [hung]
+    assert "reads are verified" in promises(judge.check_service([], record))
+
+
+def test_the_archive_s_lag_is_recorded_and_a_gap_is_a_failure(tmp_path, monkeypatch):
+    chains, record = [Mock(until_us=93e6)], Record()
+    monkeypatch.setattr(load, "chains_in", lambda _: chains)
+    monkeypatch.setattr(load, "time", lambda: 100)
+    load._sample_archive(tmp_path, record)
+    assert record.archive_lag_s == 7
+    chains *= 2
+    with pytest.raises(BenchmarkError):
+        load._sample_archive(tmp_path, record)
+
+
 def test_growing_descriptors_do_not_level_off():
     usage = [Usage(each, Sample("n0", 1, 9, 10**8), 50 + each, 5, 10**6) for each in range(100)]
     growing = [each for each in page.growth(usage) if each.endswith("| no |")]
@@ -221,10 +240,7 @@ async def test_a_damaged_store_is_a_failure(tmp_path, monkeypatch):
     assert damage in soak.record.failures
 
 
-async def test_the_findings_of_each_checker_reach_the_page(tmp_path, monkeypatch):
-    checkers = [each for each in dir(judge) if each.startswith("check_")]
-    for name in checkers:
-        monkeypatch.setattr(judge, name, Mock(return_value=[Anomaly(name, "planted")]))
+async def page_without_a_cluster(tmp_path, monkeypatch):
     monkeypatch.setattr(run, "machine", Mock(return_value=[]))
     monkeypatch.setattr(run, "_commit", Mock(return_value="new"))
     monkeypatch.setattr(run, "code_of", Mock(return_value=(Code("old", str(tmp_path)), tmp_path)))
@@ -232,7 +248,25 @@ async def test_the_findings_of_each_checker_reach_the_page(tmp_path, monkeypatch
     plan = tiny(tmp_path)
     with pytest.raises(BenchmarkError):
         await run.run(plan, tmp_path, print)
-    assert [each for each in checkers if f"`{each}: planted`" not in plan.output.read_text()] == []
+    return plan.output.read_text()
+
+
+async def test_the_findings_of_each_checker_reach_the_page(tmp_path, monkeypatch):
+    checkers = [each for each in dir(judge) if each.startswith("check_")]
+    for name in checkers:
+        monkeypatch.setattr(judge, name, Mock(return_value=[Anomaly(name, "planted")]))
+    text = await page_without_a_cluster(tmp_path, monkeypatch)
+    assert [each for each in checkers if f"`{each}: planted`" not in text] == []
+
+
+async def test_only_the_loss_of_all_nodes_excuses_a_put(tmp_path, monkeypatch):
+    last = replace(put(3, "unknown"), error=judge.INTERRUPTED, invoked_ns=monotonic_ns())
+    history = [put(1), replace(put(2, "unknown"), error="planted"), last]
+    monkeypatch.setattr(limits, "SOAK_PAUSE_S_MAX", 600)
+    monkeypatch.setattr(run, "read_history", Mock(return_value=history))
+    text = await page_without_a_cluster(tmp_path, monkeypatch)
+    assert "`every put succeeds: planted`" in text
+    assert "acknowledged 1 of 2 puts" in text
 
 
 @pytest.mark.slow
