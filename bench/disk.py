@@ -1,4 +1,4 @@
-"""Measures disk space per document, by kind of row, with real documents in one store."""
+"""Measures disk space per document, by kind of row, with real documents and random keys in one store."""
 
 import json
 import shutil
@@ -10,6 +10,7 @@ from typing import TypeVar
 from bench import limits
 from bench.flights import flights
 from bench.load import Load
+from bench.payments.workload import Payment
 from storage import keys
 from storage.database.engine import Engine
 from storage.limits import SEAL_KEYS
@@ -43,7 +44,7 @@ def run(documents: int, folder: Path, report: Callable[[str], None]) -> None:
 
 def _documents(count: int) -> Iterator[tuple[str, bytes]]:
     for number, flight in zip(range(count), flights(), strict=False):
-        yield f"flight-{number:06d}", json.dumps(flight, separators=(",", ":"), sort_keys=True).encode()
+        yield Payment.of(number).key, json.dumps(flight, separators=(",", ":"), sort_keys=True).encode()
 
 
 def _batches(items: Iterator[_T], size: int) -> Iterator[list[_T]]:

@@ -158,7 +158,8 @@ async def _overwrite_uncached(side: _Side, seconds: float) -> str:
         await asyncio.wait([writing], timeout=limits.SIZE_EVICTION_PERIOD_S)
     writes, elapsed_s = writing.result(), perf_counter() - began_s
     reads = _disk_reads(store) - reads
-    return f"| {side.row.documents:,} | {writes / elapsed_s:,.0f} | {reads / writes:.1f} |"
+    each = f"{reads / writes:.1f}" if reads else "unknown"
+    return f"| {side.row.documents:,} | {writes / elapsed_s:,.0f} | {each} |"
 
 
 def _disk_reads(folder: Path) -> int:
@@ -204,7 +205,7 @@ async def _upkeep(side: _Side, backup: Path, keep_free_bytes: float, note: Repor
 
 
 async def _read(sides: Sequence[_Side]) -> None:
-    """Cold reads follow a start with none of the store in the page cache, and warm reads have all of it."""
+    """Cold reads follow a start and the eviction of the store from the page cache. Warm reads have it all."""
     async with AsyncExitStack() as stack:
         ledgers: dict[_Side, Ledger] = {}
         for side in sides:
