@@ -94,3 +94,12 @@ def test_a_reset_connection_does_not_close_the_file_that_reuses_its_descriptor(i
         gc.collect()
         assert os.path.sameopenfile(descriptor, other.fileno())
         os.close(descriptor)
+
+
+async def test_the_time_limit_of_a_reset_connection_spares_the_socket_that_reuses_its_descriptor(monkeypatch):
+    monkeypatch.setattr(connections, "CONNECT_TIMEOUT_S", 0)
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        with connections.impatient_socket((socket.AF_INET, socket.SOCK_STREAM, 0, "", None)) as opened:
+            os.dup2(listener.fileno(), opened.fileno())
+            await asyncio.sleep(0.01)  # Timers run in the order of their deadlines.
+        socket.create_connection(listener.getsockname()).close()

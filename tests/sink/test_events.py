@@ -389,6 +389,23 @@ def test_a_position_of_060_causes_no_warning_before_the_first_erasure(
     assert last_events(brokers)["a"]["version"] == 1
 
 
+def test_an_erasure_in_an_interrupted_batch_of_060_causes_the_warning(
+    books, brokers, tmp_path, monkeypatch, caplog
+):
+    describe_as(monkeypatch, "compact")
+    position = tmp_path / "position"
+    for _ in range(2):
+        books.put("postings", "a", {})
+    assert to_kafka(books, brokers, tmp_path) == 0
+    saved = json.loads(position.read_text())
+    books.erase("postings", "a", [0], reason="asked")
+    assert to_kafka(books, brokers, tmp_path) == 0
+    del saved["has_bare_erasure"]
+    position.write_text(json.dumps(saved | {"begun": json.loads(position.read_text())["position"]}))
+    assert to_kafka(books, brokers, tmp_path) == 0
+    assert "delete its position file" in caplog.text
+
+
 def test_erasures_read_a_block_once_and_repeat_only_their_documents(books, brokers, tmp_path, monkeypatch):
     describe_as(monkeypatch, "compact")
     books.create_table("others")

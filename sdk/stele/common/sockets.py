@@ -1,7 +1,8 @@
-"""Sockets for outgoing connections, which never close their descriptor twice.
+"""Sockets for outgoing connections, which do not close their descriptor twice.
 
 If the peer resets a connection just after it was made, uvloop closes the descriptor but leaves its number in
 the socket object. The object's finalizer would later close the file or connection that has reused the number.
+The inode shows the reuse. On macOS, TCP sockets have none, so only files and pipes are protected there.
 """
 
 from __future__ import annotations

@@ -107,8 +107,8 @@ def test_a_member_remembers_the_loss_of_its_database(node, data, tmp_path, loss)
         assert directory.must_rejoin(data)
 
 
-@pytest.mark.parametrize("is_torn", [False, True])
-def test_a_node_that_never_met_its_peers_has_lost_nothing(tmp_path, original, is_torn):
+@pytest.mark.parametrize(("term", "is_torn"), [(0, False), (0, True), (1, False)])
+def test_a_node_that_never_met_its_peers_has_lost_nothing(tmp_path, original, term, is_torn):
     peers = tuple(map(Peer.parse, PEERS))
     first = ServedNode(original).config
     member = replace(first, peers=peers, log_key_file=first.log_key_path, data_dir=tmp_path / "data")
@@ -116,12 +116,15 @@ def test_a_node_that_never_met_its_peers_has_lost_nothing(tmp_path, original, is
         log = DurableLog(store.raft_rows)
         log.append_new(0, Kind.NO_OP, b"")
         log.identity.draw(os.urandom)
+        if term:  # A node that has lost its vote could vote twice in that term.
+            log.set_hard_state(term, "n1")
+            log.sync()
         store.raft_rows.sync()
     shutil.rmtree(member.data_dir / "store")
     if is_torn:
         os.truncate(member.data_dir / "synced", 9)
     assert not has_ledger(member)
-    assert directory.must_rejoin(member.data_dir) == is_torn
+    assert directory.must_rejoin(member.data_dir) == (is_torn or term > 0)
 
 
 def test_a_store_inside_the_store_is_named(node, data):
