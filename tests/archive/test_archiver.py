@@ -385,7 +385,6 @@ def test_a_destination_that_is_emptied_gets_a_base_and_stays_registered(site, mo
     follower = site.follow()
     site.place.rename(site.folder / "deleted")
     site.place.mkdir()
-    (site.place / "archive/bases").mkdir(parents=True)
     site.put("a")
     follower.until_said("stored the base", 2)
     follower.stop()

@@ -305,6 +305,19 @@ def test_the_commands_on_backups_need_no_archive(site, monkeypatch, kind):
         succeeds(site.stele("backup", command[0], site.place, *command[1:]))
 
 
+def test_an_archive_that_has_lost_its_folder_of_bases_hides_no_backup(site):
+    site.put("a")
+    succeeds(site.stele("backup", "create", site.place))
+    archive(site, "b")
+    shutil.rmtree(site.place / "archive/bases")
+    succeeds(site.stele("backup", "list", site.place))
+    assert site.stele("backup", "verify", site.place).code == 1
+    succeeds(site.stele("backup", "prune", site.place, "--keep", 1))
+    (backup_id,) = advised(r"choose the backup (\S+)", site.restore().refused(2))
+    assert site.restore("--backup", backup_id).documents() == ["a"]
+    assert not (site.place / "archive/bases").exists()
+
+
 def test_prune_deletes_the_draft_of_a_killed_archiver(site):
     archive(site, "a")
     draft = segments_in(site.place)[0].with_name(".stele-0123456789abcdef.tmp")

@@ -123,7 +123,9 @@ class Archive:
         self._repository = repository
         root = repository.root
         self.bases = Repository(
-            str(root / _BASES) if root else f"{self.place.rstrip('/')}/{_BASES}", create=create
+            str(root / _BASES) if root else f"{self.place.rstrip('/')}/{_BASES}",
+            create=create,
+            missing_ok=True,
         )
 
     @classmethod
@@ -147,6 +149,12 @@ class Archive:
             if self._repository.root:
                 os.sync()
             return bytes(obstore.get(store, _ID).bytes()).decode().strip()
+
+    def create_folders(self) -> None:
+        """Create the directory of bases again, if it was deleted."""
+        if root := self._repository.root:
+            with _failing(self._repository, _BASES), open_folder(root, _BASES, create=True):
+                pass
 
     def store(self, served: Served, head: Head, recipients: Recipients) -> None:
         """Store a segment durably. Raises EncryptionError too."""

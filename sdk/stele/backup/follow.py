@@ -207,6 +207,7 @@ class Archiver:
     def _take_base(self, chain: _Chain, stopped: threading.Event) -> None:
         size_bytes = chain.size_bytes
         self._archive.destination_id(self._destination)  # The bucket may have been emptied.
+        self._archive.create_folders()
         backup = self._copy_base(self._is_whole_due)
         # The signed roots of a later segment are what proves the base's newest blocks.
         chain.wanted = wanted = Future[Head]()

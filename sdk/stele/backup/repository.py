@@ -20,7 +20,7 @@ import msgspec
 import obstore
 from msgspec import UNSET, Meta, UnsetType
 from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError
-from obstore.store import GCSStore, LocalStore, ObjectStore
+from obstore.store import GCSStore, LocalStore, MemoryStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, find_files, list_files, open_folder, replace_file
 from stele.common.drafts import is_draft
@@ -349,8 +349,11 @@ def _manifest_path(backup_id: str, *, is_encrypted: bool) -> str:
 class Repository:
     """A directory or bucket of backups. All methods block for I/O, and raise RepositoryFailed."""
 
-    def __init__(self, place: str, *, create: bool = False) -> None:
-        """`place`: a directory, or a URL such as s3://bucket/folder. `create` makes a missing directory."""
+    def __init__(self, place: str, *, create: bool = False, missing_ok: bool = False) -> None:
+        """`place`: a directory, or a URL such as s3://bucket/folder.
+
+        `create` makes a missing directory. Otherwise `missing_ok` reads it as empty, like a bucket's folder.
+        """
         self.place = place
         self.unreadable: dict[str, str] = {}
         """The backups whose manifest could not be decoded, and why, by id."""
@@ -366,13 +369,17 @@ class Repository:
             )
         self._is_local = path_unless_url(place, RepositoryFailed, BACKUP_SCHEMES) is not None
         try:
-            if self._is_local and not create and not Path(place).exists():
-                raise RepositoryFailed(f"there is no directory {place}")
-            if self._is_local:  # Backups hold all contents, so other users must not read them.
+            self.store: ObjectStore
+            if not self._is_local:
+                self.store = open_store(place)
+            elif create or Path(place).exists():
+                # Backups hold all contents, so other users must not read them.
                 Path(place).mkdir(mode=0o700, parents=True, exist_ok=True)
-            self.store: ObjectStore = (
-                LocalStore(Path(place).absolute(), mkdir=True) if self._is_local else open_store(place)
-            )
+                self.store = LocalStore(Path(place).absolute(), mkdir=True)
+            elif missing_ok:
+                self.store = MemoryStore()
+            else:
+                raise RepositoryFailed(f"there is no directory {place}")
         except (BaseError, OSError, ValueError) as error:
             raise self.failure(error) from error
         # A file:// URL is a directory, too.

@@ -90,7 +90,8 @@ def follow(
     with private_files(), opened(place, create=True) as repository, session.open() as client:
         archive = Archive(repository, create=True)
         # The thread of bases has a repository of its own.
-        copier = NodeCopier(session, Archive(repository).bases, recipients, reuse_days, only_adds=True)
+        bases = Archive(repository, create=True).bases
+        copier = NodeCopier(session, bases, recipients, reuse_days, only_adds=True)
 
         def check() -> None:
             cluster = describe_cluster(session)
