@@ -47,6 +47,7 @@ from node.upkeep.learning import finish_surveys, keep_learned
 from node.upkeep.membership import ZoneCheck
 from node.upkeep.open_files import prepare_open_files
 from node.upkeep.recovery import open_store
+from node.upkeep.restored import forget_restore
 from node.upkeep.scrub_adopted import AdoptedTrees
 from node.upkeep.snapshots import Installation
 from node.upkeep.store_watch import warn_if_peers_are_missing, warn_if_waiting, watch_store
@@ -138,6 +139,7 @@ class Node:
             raise
         replica = self.services.replica
         try:
+            forget_restore(config.data_dir)
             await _listening("raft", config.raft_host, config.raft_port, replica.start())
         except BaseException:
             await self.services.forwarder.close()

@@ -25,7 +25,7 @@ from node.trust.keys.log_key_reset import check_log_key
 from node.trust.keys.signing_keys import CosignerKeys
 from node.upkeep.expiry_pause import PAUSES_TABLE, WHOLE_CLUSTER, pausing
 from node.upkeep.membership import probe_members, with_addresses
-from node.upkeep.restored import RESTORE_RECORD, note_unstarted, rejoin_if_restored
+from node.upkeep.restored import note_unstarted, rejoin_if_restored
 from node.upkeep.retention_expiry import check_time
 from node.upkeep.store_watch import check_store_not_lost
 from stele.backup.mark import RESTORE_MARK
@@ -266,12 +266,6 @@ def open_store(config: Config, progress: Progress) -> Store:
     """
     check_store_not_lost(config)
     rejoin_if_restored(config, progress)
-    store = _open_own(config, progress)
-    (config.data_dir / directory.STORE / RESTORE_RECORD).unlink(missing_ok=True)
-    return store
-
-
-def _open_own(config: Config, progress: Progress) -> Store:
     cache_sizes = CacheSizes.within(config.cache_mib)
     if not config.is_restored:
         return Store.open(config.data_dir, progress=progress, cache_sizes=cache_sizes)

@@ -45,6 +45,11 @@ def note_unstarted(data_dir: Path) -> bool:
     return mark.stat().st_size > 0
 
 
+def forget_restore(data_dir: Path) -> None:
+    """Call when the node has passed the checks of its start, before it accepts a write. Raises OSError."""
+    (data_dir / directory.STORE / RESTORE_RECORD).unlink(missing_ok=True)
+
+
 def rejoin_if_restored(config: Config, progress: Progress) -> None:
     """Move a restored database aside if the node's cluster still runs, so that the node rejoins empty.
 

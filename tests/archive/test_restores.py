@@ -3,6 +3,8 @@
 import json
 import re
 import shutil
+import subprocess
+import sys
 from datetime import UTC, datetime, timedelta
 from unittest.mock import patch
 
@@ -15,6 +17,7 @@ from stele.client import Conflict, Gone
 from stele.format.times import format_time, parse_time
 from tests.advice.following import advised
 from tests.archive.archiving import NewNode, now, roots_of, segments_in, steled, succeeds
+from tests.node.served import ServedNode
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -202,5 +205,17 @@ def test_the_wrong_log_key_is_corrected_without_another_download(site, new_site)
     node = NewNode(site.folder, new_site().folder / "log-key.pem")
     options = site.place, "--policy", site.policy
     (option,) = advised("is lost, (--[a-z-]+)", node.restore(*options).text)
+    serve = [sys.executable, "-m", "node.cli.main", "serve", *map(str, node.options)]
+    assert subprocess.run(serve, capture_output=True, timeout=60, check=False).returncode == 2
     with patch.object(checked_restore, "restore", side_effect=AssertionError):
         assert node.restore(*options, option).documents() == ["a"]
+
+
+def test_a_node_that_has_run_is_not_restored_again(site):
+    site.follow()
+    site.stop()
+    node, options = NewNode(site.folder), (site.place, "--policy", site.policy)
+    assert node.restore(*options).documents() == []
+    with ServedNode(site.folder, node.settings):
+        pass
+    assert node.restore(*options).code == 2
