@@ -17,7 +17,12 @@ class Powered(Members):
         self._templates = {}
 
     def repair(self, node_id):
-        arguments = ["repair", self.root / node_id, "--force"]
+        self._run(node_id, ["repair", self.root / node_id, "--force"])
+
+    def downgrade(self, node_id):
+        self._run(node_id, ["downgrade", self.root / node_id])
+
+    def _run(self, node_id, arguments):
         process = self._start_steled(node_id, arguments, self.root / f"{node_id}.log")
         assert process.wait() == 0, self.log(node_id)[-4000:]
 

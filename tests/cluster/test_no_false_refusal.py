@@ -9,7 +9,7 @@ import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from itertools import count, cycle
 
@@ -78,14 +78,14 @@ class Crashes:
             installed.result()
 
     def after_old_snapshot(self, node_id):
-        with self._returned(node_id):
+        with self._others_returned(node_id), self._returned(node_id):
             self._outgrow(node_id)
             installed = self.members.log(node_id).count(INSTALLING)
             self._restart(node_id)
             assert self.members.log(node_id).count(INSTALLING) > installed
 
     def after_old_repair(self, node_id):
-        with self._returned(node_id):
+        with self._others_returned(node_id), self._returned(node_id):
             self.members.repair(node_id)
             self._restart(node_id)
             self.members.until_whole()
@@ -101,11 +101,22 @@ class Crashes:
         """Inside, the node has the code of 0.4.0, which leaves the mark as it is."""
         self._crash("under writes", node_id)
         assert (self.members.root / node_id / "synced").exists()
+        self.members.downgrade(node_id)
         self.members.code[node_id] = tree_of(V0_4)
         yield
         self._crash("of 0.4.0", node_id)
         self.members.code[node_id] = ROOT
         self._restart(node_id)
+
+    @contextmanager
+    def _others_returned(self, node_id):
+        """An old node installs only a snapshot of its own format."""
+        with ExitStack() as stack:
+            for other in self.members.http:
+                if other != node_id:
+                    stack.enter_context(self._returned(other))
+                    self._restart(other)
+            yield
 
     def _crash(self, when, *node_ids):
         """A slow disk makes it likely that the crash falls between a write and its sync."""
