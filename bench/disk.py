@@ -42,9 +42,14 @@ def run(documents: int, folder: Path, report: Callable[[str], None]) -> None:
     report(f"| the document itself, as JSON | {payload:.0f} | {payload:.0f} |")
 
 
+def _key(number: int) -> str:
+    """A random UUID, which takes more space than an ascending key."""
+    return Payment.of(number).key
+
+
 def _documents(count: int) -> Iterator[tuple[str, bytes]]:
     for number, flight in zip(range(count), flights(), strict=False):
-        yield Payment.of(number).key, json.dumps(flight, separators=(",", ":"), sort_keys=True).encode()
+        yield _key(number), json.dumps(flight, separators=(",", ":"), sort_keys=True).encode()
 
 
 def _batches(items: Iterator[_T], size: int) -> Iterator[list[_T]]:

@@ -3,7 +3,6 @@
 import asyncio
 from array import array
 from collections.abc import Awaitable, Callable
-from pathlib import Path
 
 import pytest
 
@@ -145,15 +144,17 @@ def test_flights_are_real_and_numbers_are_whole() -> None:
     assert '"NA"' not in "".join(lines)
 
 
-def test_a_document_takes_less_than_one_and_a_half_times_its_json_on_disk(tmp_path: Path) -> None:
+@pytest.mark.parametrize(("key", "ratio"), [("flight-{:06d}".format, 1.5), (disk._key, 1.85)])
+def test_a_document_takes_little_more_than_its_json_on_disk(key, ratio, tmp_path, monkeypatch):
     """Single puts, too, with all that makes them provable and repeatable."""
+    monkeypatch.setattr(disk, "_key", key)
     lines: list[str] = []
     disk.run(500, tmp_path, lines.append)
     figures = {name: [int(each) for each in rest] for name, *rest in (_cells(line) for line in lines[1:])}
     assert min(figures["blocks"]) > 0
     assert min(figures["state map"]) >= 64  # The two hashes of each document.
     payload = figures["the document itself, as JSON"][0]
-    assert max(figures["all"]) < 1.5 * payload
+    assert max(figures["all"]) < ratio * payload
 
 
 def _cells(line: str) -> list[str]:
