@@ -7,7 +7,6 @@ import gc
 import os
 import socket
 import ssl
-import struct
 import threading
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from node import certificates
 from node.certificates import credential_files
 from stele.client.transport import connections
 from stele.client.transport.connections import Connections
+from tests.resets import run_with_resets
 
 NODE = "n0"
 
@@ -67,17 +67,9 @@ async def test_a_slow_handshake_is_waited_for(tmp_path: Path, monkeypatch: pytes
 
 @pytest.mark.parametrize("is_forked", [False, True])
 def test_a_reset_connection_does_not_close_the_file_that_reuses_its_descriptor(is_forked):
-    uvloop = pytest.importorskip("uvloop")
     listener = socket.create_server(("127.0.0.1", 0))
     made = Connections(None, ssl.create_default_context())
     sockets = []
-
-    class Resetting(uvloop.Loop):
-        async def sock_connect(self, opened, address):
-            await super().sock_connect(opened, address)
-            sockets.append((opened, opened.fileno()))
-            with listener.accept()[0] as accepted:
-                accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     async def connect():
         with pytest.raises(aiohttp.ClientConnectionError):
@@ -85,7 +77,7 @@ def test_a_reset_connection_does_not_close_the_file_that_reuses_its_descriptor(i
         await made.close()
 
     with listener, listener.dup() as other:
-        uvloop.run(connect(), loop_factory=Resetting)
+        run_with_resets(connect, listener, sockets)
         descriptor = sockets[0][1]
         os.dup2(other.fileno(), descriptor)
         if is_forked:

@@ -2,12 +2,9 @@
 
 import gc
 import os
-import socket
-import struct
-
-import uvloop
 
 from tests.consensus.cluster import Cluster
+from tests.resets import run_with_resets
 from tests.waiting import eventually_async
 
 
@@ -15,13 +12,6 @@ def test_a_reset_link_does_not_close_the_file_that_reuses_its_descriptor(tmp_pat
     cluster, sockets = Cluster(tmp_path, size=2, secured=True), []
     listener = cluster._sockets[1]
     listener.listen()
-
-    class Resetting(uvloop.Loop):
-        async def sock_connect(self, opened, address):
-            await super().sock_connect(opened, address)
-            sockets.append((opened, opened.fileno()))
-            with listener.accept()[0] as accepted:
-                accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     async def dial():
         try:
@@ -31,7 +21,7 @@ def test_a_reset_link_does_not_close_the_file_that_reuses_its_descriptor(tmp_pat
             await cluster.__aexit__()
 
     with (tmp_path / "other").open("wb") as other:
-        uvloop.run(dial(), loop_factory=Resetting)
+        run_with_resets(dial, listener, sockets)
         descriptor = sockets[0][1]
         os.dup2(other.fileno(), descriptor)
         sockets.clear()
