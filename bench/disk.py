@@ -11,6 +11,7 @@ from bench import limits
 from bench.flights import flights
 from bench.load import Load
 from bench.payments.workload import Payment
+from stele.rules.declaration import Field
 from storage import keys
 from storage.database.engine import Engine
 from storage.limits import SEAL_KEYS
@@ -25,6 +26,10 @@ _KINDS = {
     b"I": "idempotency keys",
     b"X": "transaction ids",
 }
+_INDEX_KINDS = {
+    b"P": "in addition, for an index of two fields",
+    b"p": "in addition, if that index is provable",
+}
 _ROWS_A_BATCH = 1_000
 
 _T = TypeVar("_T")
@@ -38,7 +43,9 @@ def run(documents: int, folder: Path, report: Callable[[str], None]) -> None:
     report("| bytes a document | bulk load | single put |\n|---|--:|--:|")
     for kind, name in _KINDS.items():
         report(f"| {name} | {loaded[kind]:.0f} | {put[kind]:.0f} |")
-    report(f"| all | {sum(loaded.values()):.0f} | {sum(put.values()):.0f} |")
+    report(f"| all | {sum(loaded[each] for each in _KINDS):.0f} | {sum(put[each] for each in _KINDS):.0f} |")
+    for kind, name in _INDEX_KINDS.items():
+        report(f"| {name} | {loaded[kind]:.0f} | {put[kind]:.0f} |")
     report(f"| the document itself, as JSON | {payload:.0f} | {payload:.0f} |")
 
 
@@ -62,6 +69,7 @@ def _measure(documents: int, path: Path, chunk: int) -> dict[bytes, float]:
     store = Store.open(path)
     load = Load(store)
     load.begin()
+    load.create_index((Field("STRING", "tailnum"), Field("STRING", "time_hour")), Field("INT", "distance"))
     unsealed = 0
     for some in _batches(_documents(documents), chunk):
         load.write(some, as_request=chunk == 1)
@@ -71,7 +79,8 @@ def _measure(documents: int, path: Path, chunk: int) -> dict[bytes, float]:
             unsealed = 0
     if unsealed:
         load.seal()
-    sizes = {kind: _size_bytes(store.engine, kind, path / "rows") / documents for kind in _KINDS}
+    kinds = _KINDS | _INDEX_KINDS
+    sizes = {kind: _size_bytes(store.engine, kind, path / "rows") / documents for kind in kinds}
     store.close()
     shutil.rmtree(path)
     return sizes

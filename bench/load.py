@@ -7,7 +7,18 @@ from time import perf_counter
 from uuid import UUID
 
 from bench.connection import BenchmarkError
-from storage.commands import Command, CreateLedger, CreateTable, Operation, Seal, Transact, encode_group
+from stele.rules.declaration import Declaration, Field
+from storage.commands import (
+    Command,
+    CreateLedger,
+    CreateProvableIndex,
+    CreateTable,
+    DeclareTable,
+    Operation,
+    Seal,
+    Transact,
+    encode_group,
+)
 from storage.outcomes import Committed, LedgerChanged
 from storage.store import Store
 
@@ -33,6 +44,16 @@ class Load:
         self._apply(
             CreateLedger(LEDGER, LEDGER_ID, some(16), at, "bench", True),
             CreateTable(LEDGER, TABLE, some(16), at, "bench", some(32)),
+        )
+
+    def create_index(self, fields: tuple[Field, ...], summed: Field) -> None:
+        """Declare the fields, and create a provable index. Call before the first write."""
+        some, names = self._random.randbytes, tuple(each.name for each in fields)
+        first, second = ((some(16), START_US, "bench", some(32)) for _ in range(2))
+        declaration = Declaration((*fields, summed))
+        self._apply(
+            DeclareTable(LEDGER, TABLE, *first, LEDGER_ID, "", declaration, False, None, None),
+            CreateProvableIndex(LEDGER, TABLE, "proved", names, False, *second, sum=summed.name),
         )
 
     def write(self, documents: Iterable[tuple[str, bytes]], *, as_request: bool = False) -> None:

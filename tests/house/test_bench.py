@@ -153,6 +153,8 @@ def test_a_document_takes_little_more_than_its_json_on_disk(key, ratio, tmp_path
     figures = {name: [int(each) for each in rest] for name, *rest in (_cells(line) for line in lines[1:])}
     assert min(figures["blocks"]) > 0
     assert min(figures["state map"]) >= 64  # The two hashes of each document.
+    assert min(figures["in addition, for an index of two fields"]) > 0
+    assert min(figures["in addition, if that index is provable"]) > 0
     payload = figures["the document itself, as JSON"][0]
     assert max(figures["all"]) < ratio * payload
 
