@@ -39,7 +39,7 @@ from node.query.execution import (
 )
 from node.query.messages import Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
 from node.query.reading import Page, Wanted
-from stele.common.piped_child import receive
+from stele.common.piped_child import receive, send
 from stele.common.system import limit_memory
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past
@@ -114,13 +114,12 @@ class _Node:
 
 
 def serve(requests: BinaryIO, answers: BinaryIO) -> None:
-    """Answer requests until the pipe is closed."""
+    """Say with an empty message that the worker is ready. Then answer requests until the pipe is closed."""
     node = _Node(requests, answers)
-    while True:
-        try:
+    with suppress(EOFError, BrokenPipeError):
+        send(answers, b"")
+        while True:
             node.finish(_answered(_read(requests), node))
-        except (EOFError, BrokenPipeError):
-            return
 
 
 def _converted(conversion: bytes) -> Answer | Refusal:

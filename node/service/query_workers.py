@@ -7,6 +7,7 @@ import os
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import NamedTuple, cast
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -52,11 +53,20 @@ The timeout restarts whenever the client accepts rows, unless the query has set 
 QUERY_SCANNED_MAX = 100_000
 """The most documents that a statement may scan for lack of an index. Such a scan takes about a second."""
 
+WORKER_START_TIMEOUT_S = 60.0
+"""How long a new worker may take to become ready. This time does not count as a query's time."""
+
 ReadPage = Callable[[Wanted], Awaitable[Page]]
 TakeRows = Callable[[bytes], Awaitable[None]]
 """Receives rows, one JSON value a line. The query waits for it."""
 
 _LONG_NICENESS = 10
+
+
+class _Worker(NamedTuple):
+    process: asyncio.subprocess.Process
+    start_deadline_s: float | None = None
+    """None once the process has said that it is ready."""
 
 
 @dataclass(eq=False)
@@ -112,7 +122,7 @@ class QueryWorkers:
         default_factory=lambda: asyncio.Semaphore(limits.QUERIES_MAX), init=False
     )
     _queue: asyncio.Lock = field(default_factory=asyncio.Lock, init=False)
-    _idle: list[asyncio.subprocess.Process] = field(default_factory=list, init=False)
+    _idle: list[_Worker] = field(default_factory=list, init=False)
     _running: list[_Running] = field(default_factory=list, init=False)
 
     async def answer(self, ask: StatementRequest, read_page: ReadPage, take: TakeRows) -> Answer:
@@ -232,19 +242,41 @@ class QueryWorkers:
             os.setpriority(os.PRIO_PROCESS, oldest.process.pid, _LONG_NICENESS)
         return True
 
-    async def _take_process(self) -> asyncio.subprocess.Process:
-        """An idle process, or a new one. An idle one may have been killed, for example to free memory."""
+    async def _take_worker(self) -> _Worker:
+        """An idle worker, or a new one. An idle one may have been killed, for example to free memory."""
         while self._idle:
-            process = self._idle.pop()
-            if process.returncode is None:
-                return process
-            await end_async(process)
-        return await start_async("node.query.worker", str(limits.QUERY_MEMORY_SIZE_BYTES_MAX))
+            worker = self._idle.pop()
+            if worker.process.returncode is None:
+                return worker
+            await end_async(worker.process)
+        process = await start_async("node.query.worker", str(limits.QUERY_MEMORY_SIZE_BYTES_MAX))
+        return _Worker(process, asyncio.get_running_loop().time() + WORKER_START_TIMEOUT_S)
+
+    async def _ready_process(self) -> asyncio.subprocess.Process:
+        """Take a worker, and wait until it has started. Raises Problem (overloaded)."""
+        worker = await self._take_worker()
+        if worker.start_deadline_s is None:
+            return worker.process
+        try:
+            async with asyncio.timeout_at(worker.start_deadline_s):
+                await receive_async(cast("asyncio.StreamReader", worker.process.stdout))
+        except asyncio.CancelledError:
+            # Keep it, behind the ready workers. Otherwise impatient clients would prevent every start.
+            self._idle.insert(0, worker)
+            raise
+        except TimeoutError:
+            failure = f"did not start within {WORKER_START_TIMEOUT_S:g} s"
+        except asyncio.IncompleteReadError:
+            failure = "ended while it was starting"
+        else:
+            return worker.process
+        await end_async(worker.process)
+        raise Problem("overloaded", f"the statement was not run, because its process {failure}")
 
     async def _answer(
         self, running: _Running, ask: StatementRequest, read_page: ReadPage, take: TakeRows
     ) -> Answer | Refusal:
-        process = running.process = await self._take_process()
+        process = running.process = await self._ready_process()
         is_idle = False
         is_extended = ask.rows_max is None and ask.size_bytes_max is None and not ask.timeout_s
 
@@ -284,7 +316,7 @@ class QueryWorkers:
             # Reuse the process only after an answer, else it may still be busy. Its lower priority could not
             # be raised again.
             if is_idle and not running.is_long:
-                self._idle.append(process)
+                self._idle.append(_Worker(process))
             else:
                 await end_async(process)
         return found
@@ -314,7 +346,7 @@ class QueryWorkers:
 
     async def close(self) -> None:
         while self._idle:
-            await end_async(self._idle.pop())
+            await end_async(self._idle.pop().process)
 
 
 async def _read_pages(wants: Wants, read_page: ReadPage) -> Given:

@@ -10,6 +10,13 @@ from node.query.messages import Answer, StatementRequest
 from node.service import query_workers
 
 
+@pytest.fixture(autouse=True)
+def no_processes(monkeypatch):
+    for name in ("start_async", "receive_async", "end_async"):
+        monkeypatch.setattr(query_workers, name, AsyncMock())
+    monkeypatch.setattr(query_workers, "os", Mock())
+
+
 @pytest.mark.virtual_time
 @pytest.mark.parametrize("arrivals", [(0.75, 1.1), (0.1, 0.2), (0.6, 0.9, 1.05)])
 async def test_each_waiting_query_gets_the_turn_of_a_long_one(arrivals, monkeypatch):
@@ -25,8 +32,6 @@ async def test_each_waiting_query_gets_the_turn_of_a_long_one(arrivals, monkeypa
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_exchange_messages", compute)
-    for name, mock in (("start_async", AsyncMock()), ("end_async", AsyncMock()), ("os", Mock())):
-        monkeypatch.setattr(query_workers, name, mock)
     times = [0] * limits.QUERIES_MAX + list(arrivals)
     await asyncio.gather(*(arrive(*each) for each in enumerate(times)), return_exceptions=True)
     assert begun == list(range(len(times)))
@@ -53,8 +58,6 @@ async def test_a_short_query_ends_one_that_has_asked_for_time_last(timeouts_s, e
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_exchange_messages", compute)
-    for name, mock in (("start_async", AsyncMock()), ("end_async", AsyncMock()), ("os", Mock())):
-        monkeypatch.setattr(query_workers, name, mock)
     long = [arrive(place, each, 25 if each is None else 90) for place, each in enumerate(timeouts_s)]
     outcomes = await asyncio.gather(*long, arrive(len(long), None, 0), return_exceptions=True)
     assert "too many long queries" in outcomes.pop(ended).detail

@@ -74,6 +74,7 @@ def test_a_request_that_is_cut_short_ends_the_worker_quietly() -> None:
 def _messages(data: bytes) -> list[FromProcess]:
     """All messages but the statistics."""
     found, pipe = [], io.BytesIO(data)
+    assert receive(pipe) == b""
     while pipe.tell() < len(data):
         found.append(decode_answer(receive(pipe)))
     return [each for each in found if not isinstance(each, Read)]
