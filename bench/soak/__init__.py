@@ -6,8 +6,8 @@ an idempotency key, into a declared table with a provable index. Another client 
 of accounts under a trust policy. These clients have only the roles `writer` and `reader` on that table, and
 the archiver has only `backup`. On two cores, the fill and the final verification add up to an hour.
 
-In the first quarter, the cluster is upgraded, returned to the previous release with `steled downgrade`, and
-upgraded again. After that, an archiver runs, and one node is never restarted. The schedule in steps.py also
+In the first quarter, the cluster is upgraded, returned to the previous release, and upgraded again.
+After that, an archiver runs, and one node is never restarted. The schedule in steps.py also
 has backups, erasures, expiry, a replaced member, a handover and killed leaders. In the end, all nodes and the
 archiver are killed under load, and a new node is restored from the archive. A run continues after a failed
 step. It exits with 1 unless all of these conditions hold:

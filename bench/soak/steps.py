@@ -94,7 +94,8 @@ async def _restart_with(soak: Soak, code: Code) -> str:
     for node in soak.cluster.nodes:
         began_s = soak.record.now_s()
         await soak.stop(node)
-        if code is soak.previous:
+        # The last release has today's store format.
+        if code is soak.previous and soak.plan.previous != limits.SOAK_PREVIOUS_RELEASE:
             await node.command(
                 "node.cli.main",
                 "downgrade",

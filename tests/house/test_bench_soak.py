@@ -20,7 +20,7 @@ from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Revision
 from chaos.checkers.leaks import Sample
 from chaos.history import Operation, Write
-from tests.releases import RELEASES
+from tests.releases import RELEASES, V0_6, V0_7
 
 
 def put(second, outcome="ok"):
@@ -209,15 +209,17 @@ async def test_each_node_starts_with_the_other_release(tmp_path, step, name):
     assert started == [name, name]
 
 
-async def test_a_stopped_node_is_downgraded_before_the_previous_release_starts(tmp_path):
+@pytest.mark.parametrize(("release", "commands"), [(V0_6, [("downgrade", "new")]), (V0_7, [])])
+async def test_a_stopped_node_is_downgraded_for_a_release_with_another_format(tmp_path, release, commands):
     node, done = AsyncMock(exit_status=0), []
     soak = imitated(tmp_path, node)
+    soak.plan = soak.plan._replace(previous=release)
     soak.cluster.stop.side_effect = lambda _: done.append("stop")
     node.command.side_effect = lambda _, name, *__, code, **___: done.append((name, code.name))
     soak.cluster.start.side_effect = lambda _: done.append("start")
     await steps.upgrade(soak)
     await steps.rollback(soak)
-    assert done == ["stop", "start", "stop", ("downgrade", "new"), "start"]
+    assert done == ["stop", "start", "stop", *commands, "start"]
 
 
 async def test_a_node_that_has_ended_is_a_failure(tmp_path):

@@ -12,8 +12,8 @@ from tests.forks import STELE, STELED, environment_of, template_of
 from tests.house.tree import ROOT
 from tests.required import lacking
 
-RELEASES = ("573f9a10", "25dc6615", "4deb6e8f", "23afcceb", "c7659dbe", "c12fb0a5", "39322a48")
-FIRST, _, V0_2, V0_3, V0_4, V0_5, V0_6 = RELEASES
+RELEASES = ("573f9a10", "25dc6615", "4deb6e8f", "23afcceb", "c7659dbe", "c12fb0a5", "39322a48", "c50c2554")
+FIRST, _, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7 = RELEASES
 PREVIOUS = RELEASES[-1]
 ROLLING = RELEASES[1:]
 """The releases whose nodes can share a cluster with today's."""

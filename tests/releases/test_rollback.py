@@ -18,7 +18,7 @@ from stele.client import BlockingClient
 from storage.check import fsck
 from tests import commands
 from tests.cluster.members import LEDGER, NODE_MODULE, Members
-from tests.releases import V0_5, V0_6, python, tree_of
+from tests.releases import V0_5, V0_6, V0_7, python, tree_of
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
 
@@ -65,27 +65,33 @@ def lead(members, node_id):
     eventually(leads, f"{node_id} leads")
 
 
-def downgrade(data_dir, tree):
-    commands.steled("downgrade", data_dir)
+def has_older_format(tree):
+    return tree not in (None, tree_of(V0_7))
+
+
+def prepare_return(data_dir, tree):
+    if has_older_format(tree):
+        commands.steled("downgrade", data_dir)
     steled(tree, "fsck", data_dir)
 
 
 def start(members, node_id, tree):
     """Start a stopped node with the code in `tree`."""
     if tree is not None:
-        downgrade(members.root / node_id, tree)
+        prepare_return(members.root / node_id, tree)
     members.trees[node_id] = tree
     members.start(node_id)
 
 
 def catch_up_by_snapshot(members, node_id, tree):
     """Follow the manual for a stopped node that needs a snapshot, and is to run the code in `tree`."""
-    if tree is not None:
+    if has_older_format(tree):
         start(members, node_id, tree)
         eventually(lambda: members.ended(node_id) is not None, "the old node refuses the snapshot")
         assert "upgrade this node" in members.log(node_id)
+        tree = None
     installed = members.log(node_id).count(INSTALLING)
-    start(members, node_id, None)
+    start(members, node_id, tree)
     members.until_whole()
     assert members.log(node_id).count(INSTALLING) > installed
     members.stop(node_id)
@@ -128,7 +134,7 @@ def check_restore(backup, tree, writer, policy):
     steled(None, "check-backup", backup.place, "--policy", policy)
     stele(None, "backup", "restore", backup.place, folder / "n3")
     if tree is not None:
-        downgrade(folder / "n3", tree)
+        prepare_return(folder / "n3", tree)
     steled(tree, "recover", "--config", folder / "n3.toml", "--reason", "a fire")
     with restored.running(), BlockingClient(restored.url(restored.settled())) as client:
         ledger = client.ledger(LEDGER)
@@ -140,7 +146,9 @@ def check_restore(backup, tree, writer, policy):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("release", [V0_6, pytest.param(V0_5, marks=pytest.mark.extended)])
+@pytest.mark.parametrize(
+    "release", [V0_7, *(pytest.param(each, marks=pytest.mark.extended) for each in (V0_6, V0_5))]
+)
 def test_a_cluster_moves_forward_back_and_forward_under_writes(release, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "memory"))
     old, new, policy = tree_of(release), None, tmp_path / "policy"

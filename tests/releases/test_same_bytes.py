@@ -1,7 +1,7 @@
-"""The state machines of the previous release and of this version make the same bytes from the same entries.
+"""The state machines of a release and of this version make the same bytes from the same entries.
 
-Each version has a store. After every kill or clean stop, the versions exchange their stores and continue:
-one store is converted, and the other is downgraded.
+Each version has a store. After every kill or clean stop, the versions exchange their stores and continue.
+Beside 0.6.0, one store is then converted, and the other is downgraded.
 """
 
 import random
@@ -23,7 +23,7 @@ from storage.versions.downgrade import downgrade
 from storage.versions.format_upgrade import silent
 from tests.forks import environment_of
 from tests.house.tree import ROOT
-from tests.releases import PREVIOUS, python_command, tree_of
+from tests.releases import V0_6, V0_7, python_command, tree_of
 from tests.releases.same_bytes import replica
 from tests.releases.same_bytes.entries import MAIN, TABLES, Entries
 from tests.releases.same_bytes.replica import Report, Run, Step
@@ -49,27 +49,32 @@ COMMITS = {
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(each, marks=pytest.mark.extended) for each in range(1, 6))]
 )
-def test_both_versions_make_the_same_bytes_and_open_each_others_stores(seed, tmp_path):
-    release = tree_of(PREVIOUS)
+@pytest.mark.parametrize("release", [V0_7, V0_6])
+def test_both_versions_make_the_same_bytes_and_open_each_others_stores(release, seed, tmp_path):
     runs, main_number = drawn(random.Random(seed), tmp_path / "leader")
     stores = [tmp_path / "first", tmp_path / "second"]
     for run in runs:
-        old, new = reported(release, stores[0], run), reported(ROOT, stores[1], run)
+        old, new = reported(tree_of(release), stores[0], run), reported(ROOT, stores[1], run)
         assert [*new.entries] == [*old.entries] == [*range(run.reported + 1, len(run.steps) + 1)]
         for index, seen in old.entries.items():
             assert new.entries[index] == seen, f"entry {index}: {decode_group(run.steps[index - 1].payload)}"[
                 :4000
             ]
         for key in sorted(old.rows.keys() | new.rows.keys()):
-            if is_shared(key):
+            if release == V0_7 or is_shared(key):
                 assert new.rows.get(key) == old.rows.get(key), f"row {key} after entry {len(run.steps)}"
-        check_old_map(old.rows, main_number, run.ending)
-        assert downgrade(stores[1], silent)
-        if run.ending == "close":
-            with closing(Engine(stores[1] / directory.STORE, read_only=True)) as engine:
-                buckets = dict(engine.scan(*under(keys.OLD_BUCKETS)))
-            assert buckets == {key: row for key, row in old.rows.items() if key.startswith(keys.OLD_BUCKETS)}
+        if release == V0_6:
+            check_old_map(old.rows, main_number, run.ending)
+            check_downgrade(stores[1], old.rows, run.ending)
         stores.reverse()
+
+
+def check_downgrade(path, old_rows, ending):
+    assert downgrade(path, silent)
+    if ending == "close":
+        with closing(Engine(path / directory.STORE, read_only=True)) as engine:
+            buckets = dict(engine.scan(*under(keys.OLD_BUCKETS)))
+        assert buckets == {key: row for key, row in old_rows.items() if key.startswith(keys.OLD_BUCKETS)}
 
 
 def drawn(rng, path):

@@ -16,7 +16,7 @@ from tests.background_work import until_built
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
 from tests.forks import environment_of
-from tests.releases import FIRST, PREVIOUS, RELEASES, ROLLING, V0_2, V0_3, V0_4, V0_5, python, tree_of
+from tests.releases import FIRST, PREVIOUS, RELEASES, ROLLING, V0_2, V0_3, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
@@ -81,7 +81,7 @@ def test_released_clients_verify_declared_and_restored_tables(tmp_path):
             )
         for statement in (SERIAL, NUMBERED, NUMBERED):
             assert in_postgres_dialect(url, statement).get("tag")
-        for tree in (*map(tree_of, (V0_3, V0_4, V0_5, PREVIOUS)), None):
+        for tree in (*map(tree_of, ROLLING[ROLLING.index(V0_3) :]), None):
             python(tree, *stele, "verify", LEDGER, "--policy", policy, *where)
 
 

@@ -6,7 +6,7 @@ any other change of such a statement in these aspects goes unnoticed.
 
 from typing import NamedTuple
 
-from tests.releases import V0_2, V0_3, V0_4, V0_5, V0_6
+from tests.releases import V0_2, V0_3, V0_4, V0_5, V0_6, V0_7
 from tests.releases.differential.aspects import (
     COLUMNS,
     DIGITS,
@@ -49,6 +49,8 @@ _AS_IN_0_2 = [
     ),
 ]
 """Corrections that bring back the outcomes of 0.2.0, and so explain no difference from them."""
+
+FROM_0_7 = []
 
 FROM_0_6 = []
 
@@ -96,12 +98,20 @@ FROM_0_2 = [
     *_entries("A likely misspelling", [MORE_WARNINGS], "undeclared", "subquery"),
 ]
 
-PAGES = {"0.7.0": FROM_0_6, "0.6.0": FROM_0_5, "0.5.0": FROM_0_4, "0.4.0": FROM_0_3, "0.3.0": FROM_0_2}
+PAGES = {
+    "0.8.0": FROM_0_7,
+    "0.7.0": FROM_0_6,
+    "0.6.0": FROM_0_5,
+    "0.5.0": FROM_0_4,
+    "0.4.0": FROM_0_3,
+    "0.3.0": FROM_0_2,
+}
 EXPLAINING = {
-    V0_6: FROM_0_6,
-    V0_5: [*FROM_0_6, *FROM_0_5],
-    V0_4: [*FROM_0_6, *FROM_0_5, *FROM_0_4],
-    V0_3: [*FROM_0_6, *FROM_0_5, *FROM_0_4, *FROM_0_3],
-    V0_2: [*FROM_0_6, *FROM_0_5, *FROM_0_4, *FROM_0_3[len(_AS_IN_0_2) :], *FROM_0_2],
+    V0_7: FROM_0_7,
+    V0_6: [*FROM_0_7, *FROM_0_6],
+    V0_5: [*FROM_0_7, *FROM_0_6, *FROM_0_5],
+    V0_4: [*FROM_0_7, *FROM_0_6, *FROM_0_5, *FROM_0_4],
+    V0_3: [*FROM_0_7, *FROM_0_6, *FROM_0_5, *FROM_0_4, *FROM_0_3],
+    V0_2: [*FROM_0_7, *FROM_0_6, *FROM_0_5, *FROM_0_4, *FROM_0_3[len(_AS_IN_0_2) :], *FROM_0_2],
 }
 """By release, the entries for its differences from this code."""

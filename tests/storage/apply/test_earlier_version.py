@@ -42,7 +42,8 @@ for index, line in enumerate(sys.stdin, 1):
 )
 def test_a_release_applies_its_commands_in_the_same_way(release: str, tmp_path: Path) -> None:
     earlier = tree_of(release)
-    version = int(python(earlier, "-c", "from storage.command_versions import *; print(LATEST_VERSION)"))
+    package = "storage.versions" if (earlier / "storage/versions").is_dir() else "storage"
+    version = int(python(earlier, "-c", f"from {package}.command_versions import *; print(LATEST_VERSION)"))
     rng, now = random.Random(version), 1_790_000_000_000_000
     workload, stamps = Workload(rng), Stamps(lambda: now * 1000, rng.randbytes)
     store, entries = Store.open(tmp_path / "generated"), list[str]()
