@@ -13,6 +13,10 @@ DOCUMENT_SIZE_BYTES_MAX = 1 << 20
 TRANSACTION_SIZE_BYTES_MAX = 4 << 20
 """The largest body of POST …/transactions, and the largest command."""
 
+SAVEPOINTS_MAX = 1_000
+SAVEPOINTS_SIZE_BYTES_MAX = 2 * TRANSACTION_SIZE_BYTES_MAX
+"""The memory for overwritten documents that the savepoints of one open transaction can restore."""
+
 WRITES_SIZE_BYTES_MAX = 1 << 20
 """The largest body of POST …/writes."""
 

@@ -16,6 +16,7 @@ from typing import Literal, NamedTuple
 from node import limits
 from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
 from node.ledger.read_set import ReadSet, TransactionTooLarge
+from node.ledger.savepoints import OF_STATEMENT, Savepoints, Totals
 from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
 from node.stamps import Stamps
 from stele.format.block import statements_information
@@ -132,6 +133,7 @@ class Transaction:
         """
         self._operations = 0
         self._size_bytes = 0
+        self._savepoints = Savepoints()
 
     @property
     def read_seq(self) -> int:
@@ -159,7 +161,7 @@ class Transaction:
     @property
     def size_bytes(self) -> int:
         """Approximate memory use."""
-        return self._size_bytes + self._reads.size_bytes
+        return self._size_bytes + self._reads.size_bytes + self._savepoints.size_bytes
 
     @property
     def tables_read(self) -> Collection[str]:
@@ -383,21 +385,46 @@ class Transaction:
     def unless_full(self) -> Iterator[None]:
         """Undo the statement in the `with` block if it exceeds the transaction's size limits.
 
-        Then raises TransactionFull. For the first statement, TransactionTooLarge propagates instead.
+        Then raises TransactionFull. If neither a statement nor a savepoint has come before it,
+        TransactionTooLarge propagates instead.
         """
-        writes = {table: written.copy() for table, written in self._writes.items()}
-        count, before = len(self._statements), (self._operations, self._size_bytes, self._replaced)
+        is_first = not self._statements and not self._savepoints
+        self.set_savepoint(OF_STATEMENT)
         try:
             yield
         except TransactionTooLarge as error:
-            if not count:
+            if is_first:
                 raise
-            self._writes, self._statements = writes, self._statements[:count]
-            self._operations, self._size_bytes, self._replaced = before
+            self.roll_back_to(OF_STATEMENT)
             raise TransactionFull(
                 f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents, and have "
                 f"{limits.TRANSACTION_SIZE_BYTES_MAX} bytes of documents and statements"
             ) from error
+        finally:
+            self._savepoints.release(OF_STATEMENT)
+
+    def set_savepoint(self, number: int) -> None:
+        """Set a savepoint, and release those with this number or a higher one."""
+        counts = len(self._table_ids), len(self._statements), self._operations
+        self._savepoints.set(number, Totals(*counts, self._size_bytes, self._replaced))
+
+    def roll_back_to(self, number: int) -> bool:
+        """Undo the writes and statements since a savepoint, and remove it. False if it is unknown.
+
+        The read set stays, because the client may act on what it has read since the savepoint.
+        """
+        if (savepoint := self._savepoints.take(number)) is None:
+            return False
+        for (table, key), earlier in savepoint.earlier.items():
+            if isinstance(earlier, str):
+                self._writes[table].pop(key, None)
+            else:
+                self._writes[table][key] = earlier
+        tables, statements, self._operations, self._size_bytes, self._replaced = savepoint.totals
+        for table in [*self._table_ids][tables:]:
+            del self._table_ids[table], self._writes[table]
+        del self._statements[statements:]
+        return True
 
     def read_catalogue(self) -> None:
         """Add the list of tables and indexes to the read set."""
@@ -416,6 +443,8 @@ class Transaction:
             self._table_ids[table] = "" if table in self._created else self._open_table(table)
         written = self._writes.setdefault(table, {})
         before = written.get(key)
+        if self._savepoints:
+            self._savepoints.note(table, key, written.get(key, "unwritten"))
         if key in written:
             self._operations -= 1
             self._size_bytes -= len(key) + len(written.pop(key) or b"")

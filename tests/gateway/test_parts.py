@@ -123,7 +123,7 @@ def test_a_savepoint_neither_undoes_a_part_nor_revives_a_lost_one(parts, other):
     parts.execute("INSERT INTO u SELECT count(*) FROM t; SAVEPOINT b")
     other.execute(values(1, 1))
     assert failure(parts.execute, "CREATE TABLE v (id int)")[0] == "40001"
-    assert failure(parts.execute, "ROLLBACK TO b")[0] == "3B001"
+    assert failure(parts.execute, "ROLLBACK TO b")[0] == failure(parts.commit)[0] == "0A000"
 
 
 def test_a_gateway_can_give_the_setting_to_all_connections(database):

@@ -275,14 +275,6 @@ def client(database):
         yield frontend
 
 
-def test_a_rollback_over_a_write_fails_the_transaction(client):
-    client.query("BEGIN; SAVEPOINT a; DELETE FROM t WHERE id = 1; SAVEPOINT b")
-    assert client.query("ROLLBACK TO a") == [("E", "ERROR", "0A000"), ("Z", b"E")]
-    assert errors(client.query("ROLLBACK TO b"))
-    assert client.query("COMMIT")[0] == ("C", b"ROLLBACK\0")
-    assert len(rows(client.query(ALL))) == 3
-
-
 def test_wrong_syntax_stops_the_statements_before_it(client):
     for wrong in ("SELECT * FROM pg_class WHERE", "CREATE TABLE (", "SELECT 1 1", "FETCH 1.5 c", "COMMIT 1"):
         assert errors(client.query(f"DELETE FROM t; COMMIT; {wrong}")), wrong  # noqa: S608

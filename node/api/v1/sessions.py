@@ -89,8 +89,22 @@ class BufferedPut(schemas.Strict, kw_only=True, frozen=True):
 Puts = Annotated[tuple[BufferedPut, ...], Meta(max_length=OPERATIONS_PER_TRANSACTION_MAX)]
 
 
+SavepointNumber = Annotated[int, Meta(ge=0, lt=limits.SAVEPOINTS_MAX)]
+
+
 class QueryBody(schemas.QueryBody, kw_only=True, frozen=True):
+    """A statement in a transaction.
+
+    With `savepoint`, the node first releases the savepoints with this number or a higher one, and sets a new
+    savepoint with this number.
+    """
+
     puts: Puts = ()
+    savepoint: SavepointNumber | UnsetType = UNSET
+
+
+class RollbackBody(schemas.Strict, kw_only=True, frozen=True):
+    savepoint: SavepointNumber
 
 
 class FirstDocument(schemas.Strict, kw_only=True, frozen=True):
@@ -102,12 +116,14 @@ class BeginBody(schemas.QueryBody, kw_only=True, frozen=True):
     """Options for opening a transaction. For a first read, set `statement` (a query) or `get` (a document).
 
     If `queues` is true, the transaction waits its turn for contended documents instead of conflicting. Its
-    `read_seq` then advances, as long as all that it has read is unchanged.
+    `read_seq` then advances, as long as all that it has read is unchanged. `savepoint` sets a savepoint with
+    this number before the statement.
     """
 
     statement: Annotated[str, Meta(max_length=limits.QUERY_SIZE_BYTES_MAX)] = ""
     get: FirstDocument | UnsetType = UNSET
     queues: bool = False
+    savepoint: SavepointNumber | UnsetType = UNSET
 
 
 class CommitBody(schemas.Strict, kw_only=True, frozen=True):
@@ -232,6 +248,8 @@ async def begin_session(
         writer.store.check_identity(ledger, query.wanted_ledger)
     tx = call.tx = _proposed_id(call, writer) or stamp(call, writer)[0]
     transaction = writer.begin(tx, ledger, call.principal.name, key, queues=body.queues)
+    if body.savepoint is not UNSET:
+        transaction.set_savepoint(body.savepoint)
     first = _key_members(call, writer.store, transaction.key)
     if body.statement or body.get is not UNSET:
         try:
@@ -442,6 +460,36 @@ async def delete_session_document(
 
 @ROUTES(
     "POST",
+    "/{tx}/rollback",
+    {204: "The writes since the savepoint are undone."},
+    permission="verify",
+    by_table=True,
+    headers=(_STEP,),
+    body=RollbackBody,
+    problems=("session-unknown", "session-expired", "not-found"),
+)
+async def roll_back_session(
+    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions
+) -> web.Response:
+    """Undo a transaction's writes since a savepoint.
+
+    This removes the savepoint and the later ones. The transaction stays open, and its commit still checks all
+    that it has read.
+    """
+    body, _ = await bodies.parse(call, RollbackBody)
+    async with transactions.of(call, query) as transaction:
+        if not transaction.roll_back_to(body.savepoint):
+            detail = (
+                f"the transaction has no savepoint {body.savepoint}, so nothing was undone; it forgets its "
+                f"oldest savepoints when they keep over {limits.SAVEPOINTS_SIZE_BYTES_MAX} bytes of "
+                "overwritten documents"
+            )
+            raise Problem("not-found", detail)
+    return web.Response(status=204)
+
+
+@ROUTES(
+    "POST",
     "/{tx}/commit",
     "The transaction is committed.",
     permission="verify",
@@ -567,6 +615,8 @@ async def query_session(
     asked, _ = await parse_statement(call, bodies, QueryBody)
     async with transactions.of(call, query) as transaction:
         _put_all(call, transaction, asked.puts)
+        if asked.savepoint is not UNSET:
+            transaction.set_savepoint(asked.savepoint)
         sender, ask = transactions.sender(call), ask_of(call, asked)
         in_lines = call.is_postgres and NDJSON in (call.header("Accept") or "")
         if in_lines and not writes(asked):

@@ -9,8 +9,8 @@ when they commit. The package keeps these invariants:
    stele.commit_in_parts splits it, and an error then says what is already committed (`parts`).
 3. A cancellation or `statement_timeout` never interrupts a commit. If the gateway ends a connection before
    the client has the outcome, it reports the outcome as unknown (`cancellation`, `server`).
-4. A failed transaction commits nothing more, unless a savepoint revives it. A savepoint cannot undo a write,
-   so it revives a transaction only if no write has followed it.
+4. A failed transaction commits nothing more, unless a savepoint revives it. If the writes since
+   that savepoint cannot be undone, no further statement runs, and COMMIT is an error (`savepoints`).
 5. A query does not see writes that its session makes later: open results are read before a write begins.
 6. With stele.cosigned, a statement that returns stored rows is verified or refused.
 7. Messages, statements and rows count against one budget. Each connection keeps a reserve, and the budget

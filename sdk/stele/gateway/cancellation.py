@@ -57,14 +57,16 @@ class Cancellation:
             self._cause = "user request"
             self._timeout.reschedule(0)
 
-    def begin_commit(self) -> None:
-        """Disable cancellation and the timeout for the rest of the statement.
-
-        Their error, SQLSTATE 57014, would promise the client that nothing was written.
-        """
-        timeout, self._timeout, self.is_committing = self._timeout, None, True
+    def disable(self) -> None:
+        """Disable cancellation and the timeout for the rest of the statement."""
+        timeout, self._timeout = self._timeout, None
         if timeout is not None:
             timeout.reschedule(None)
+
+    def begin_commit(self) -> None:
+        """Disable interruptions, whose SQLSTATE 57014 would promise the client that nothing was written."""
+        self.disable()
+        self.is_committing = True
 
     @contextmanager
     def committing_part(self) -> Iterator[None]:

@@ -35,7 +35,6 @@ from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepa
 from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
-from stele.gateway.transactions import DEFINITION_NOT_ALONE, IN_TRANSACTION
 from stele.query.errors import QueryInvalid
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.session import SESSION_FUNCTIONS
@@ -104,8 +103,8 @@ class Executor:
     def check_runnable(self, prepared: Prepared) -> None:
         if prepared.text and not prepared.ends_failure:
             self._transactions.check_not_failed()
-        if prepared.text and prepared.command is None and self._transactions.definition is not None:
-            raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE)
+        if prepared.text and prepared.command is None:
+            self._transactions.check_takes_statements()
 
     def check_cosigned(self, portal: Portal) -> None:
         """Raise Refusal if the session requires replica-signed rows, and the cursor's rows are unsigned."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stele.client.errors import counted
 from stele.client.queries.postgres import Statement
@@ -53,6 +53,9 @@ class Tally:
     def add(self, other: Tally) -> None:
         self.statements += other.statements
         self.counts += other.counts
+
+    def copy(self) -> Tally:
+        return replace(self, counts=self.counts.copy())
 
     def __str__(self) -> str:
         return ", ".join(

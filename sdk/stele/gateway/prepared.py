@@ -114,6 +114,8 @@ class Portal:
 
     A cursor WITH HOLD is "held" until its transaction commits, and then "session".
     """
+    number: int = 0
+    """How many portals the connection had made before this one."""
     sent: Statement | None = None
     read_seq: int | None = None
     erased: int = 0
@@ -136,6 +138,7 @@ class StatementRegistry:
         self._statements: dict[str, Prepared] = {}
         self._portals: dict[str, Portal] = {}
         self._size_bytes = 0
+        self.portals_made = 0
 
     def statement(self, name: str) -> Prepared:
         if name not in self._statements:
@@ -150,9 +153,6 @@ class StatementRegistry:
 
     def unread_portals(self) -> list[Portal]:
         return [each for each in self._portals.values() if not each.is_read]
-
-    def cursors(self) -> dict[str, Portal]:
-        return {name: each for name, each in self._portals.items() if each.scope != "portal"}
 
     def held_failure(self) -> Refusal | None:
         """Return the first data error from prefetching this transaction's WITH HOLD cursors, or None.
@@ -178,7 +178,8 @@ class StatementRegistry:
         if name in self._portals:
             raise Refusal("42P03", f'portal "{name}" already exists')
         self._admit(name, portal, len(self._portals), limits.PORTALS_MAX, "portals")
-        self._portals[name] = portal
+        self._portals[name], portal.number = portal, self.portals_made
+        self.portals_made += 1
 
     def _admit(self, name: str, added: Prepared | Portal, count: int, count_max: int, what: str) -> None:
         """Count a new statement or portal against the connection's limits.
@@ -230,6 +231,12 @@ class StatementRegistry:
     async def close_portals(self) -> None:
         for name in [*self._portals]:
             await self.close_portal(name)
+
+    async def close_portals_since(self, portals_made: int) -> None:
+        """Close the newer portals and cursors, except those of commands such as the running rollback."""
+        for name, each in [*self._portals.items()]:
+            if each.number >= portals_made and each.statement.command is None:
+                await self.close_portal(name)
 
     async def close_portals_of_transaction(self, *, keeps_held: bool) -> None:
         for name, each in [*self._portals.items()]:

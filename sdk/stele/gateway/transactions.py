@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import NamedTuple
 
 from pygwire import TransactionStatus
 
@@ -17,27 +16,16 @@ from stele.client.queries.postgres import (
 )
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal, refusal_of
-from stele.gateway.limits import SAVEPOINTS_MAX
 from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, PART_ROWS_MAX, Tally
-from stele.gateway.prepared import Portal, StatementRegistry
-from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings, Values
+from stele.gateway.prepared import StatementRegistry
+from stele.gateway.savepoints import Savepoint, Savepoints
+from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings
 from stele.query.syntax.tokens import DEFINING, first_word
 
 NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
 DEFINITION_NOT_ALONE = f"CREATE, ALTER and DROP must be alone in a transaction: commit first, or {ADVICE}"
 _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
-
-
-class _Savepoint(NamedTuple):
-    name: str
-    writes: int
-    """The transaction's number of write statements at the savepoint.
-
-    A rollback to the savepoint is refused once that number has changed.
-    """
-    settings: Values
-    cursors: Mapping[str, Portal]
 
 
 class Transactions:
@@ -58,11 +46,9 @@ class Transactions:
         self._statements, self._settings, self._cancellation = statements, settings, cancellation
         self._registry, self._notify = registry, notify
         self._settings_before = settings.values
-        self._savepoints: list[_Savepoint] = []
-        """The open savepoints, oldest first.
-
-        Emptied when a part of a split transaction fails to commit, or a rollback would have to undo a write.
-        """
+        self._savepoints = Savepoints()
+        self._not_undone = ""
+        """Why a rollback to a savepoint has left writes. The transaction can then only be rolled back."""
         self._open: PostgresTransaction | None = None
         """The open ledger transaction, begun on first use.
 
@@ -100,6 +86,13 @@ class Transactions:
                 "current transaction is aborted, commands ignored until end of transaction block",
             )
 
+    def check_takes_statements(self) -> None:
+        """Raise Refusal unless the transaction may still read or write the ledger."""
+        if self._not_undone:
+            raise _refusal_of_rollback(self._not_undone)
+        if self.definition is not None:
+            raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE)
+
     def check_in_block(self, command: str) -> None:
         if not self.in_block:
             raise Refusal(NO_TRANSACTION, f"{command} can only be used in transaction blocks")
@@ -122,13 +115,13 @@ class Transactions:
 
     async def end(self, *, commit: bool, chain: bool = False) -> bool:
         """Commit or roll back the explicit or implicit transaction. Returns whether it has committed."""
-        commit = commit and self.status is not TransactionStatus.ERROR_TRANSACTION
-        failure = self._registry.held_failure() if commit else None
-        commit = commit and failure is None
+        failure = self._failure_of_commit() if commit else None
+        commit = commit and failure is None and self.status is not TransactionStatus.ERROR_TRANSACTION
         self._statements.now_us = None
         values, settings = self._settings.values, self._settings
         await self._registry.close_portals_of_transaction(keeps_held=commit)
-        ended, self._open, self._savepoints = self._open, None, []
+        ended, self._open = self._open, None
+        self._savepoints, self._not_undone = Savepoints(), ""
         definition, self.definition = self.definition, None
         self.status, self._uncommitted = TransactionStatus.IDLE, Tally()
         settings.roll_back(self._settings_before)
@@ -152,6 +145,12 @@ class Transactions:
             self.begin()
             self.set_modes({name: values.current[name] for name in OF_TRANSACTION})
         return commit
+
+    def _failure_of_commit(self) -> Refusal | None:
+        """The error of COMMIT. As in PostgreSQL, there is none after a failure that the program has seen."""
+        if self._not_undone:
+            return _refusal_of_rollback(self._not_undone)
+        return None if self.status is TransactionStatus.ERROR_TRANSACTION else self._registry.held_failure()
 
     async def fix_time(self) -> None:
         """Pin now() to the cluster's time, so that it is the same across stele.commit_in_parts' commits."""
@@ -178,7 +177,7 @@ class Transactions:
             await self._commit_part()  # An attempt that fails would use up numbers of identity columns.
         had_statements = self._open is not None
         try:
-            [part] = [each async for each in self.of_ledger().run(statement)]
+            return await self._write(statement)
         except SteleError as error:
             if sqlstate_of(error) == IN_TRANSACTION:
                 raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE) from error
@@ -190,7 +189,13 @@ class Transactions:
                 await self._commit_part()
             except TransactionEnded:  # Older nodes end a transaction that is full.
                 raise error from None
-            [part] = [each async for each in self.of_ledger().run(statement)]
+            return await self._write(statement)
+
+    async def _write(self, statement: Statement) -> Part:
+        number = self._savepoints.number_to_set(self._written)
+        [part] = [each async for each in self.of_ledger().run(statement, savepoint=number)]
+        if number is not None:
+            self._savepoints.mark(number, self._uncommitted.copy())
         self._uncommitted.note(part.tag or "")
         return part
 
@@ -209,16 +214,13 @@ class Transactions:
         written, self._uncommitted = self._uncommitted, Tally()
         if ended is None:
             return
-        # If the commit fails, a savepoint must not revive the transaction without its writes.
-        savepoints, self._savepoints = self._savepoints, []
-        with self._cancellation.committing_part():
+        with self._cancellation.committing_part(), self._savepoints.ending_part():
             try:
                 await ended.commit()
             except TransactionEnded:
                 raise
             except SteleError as error:  # The commit failed, not the next statement: callers must not retry.
                 raise refusal_of(error) from error
-            self._savepoints = savepoints
             self._note_committed(written, is_notable=False)
 
     def _note_committed(self, written: Tally, *, is_notable: bool) -> None:
@@ -240,11 +242,8 @@ class Transactions:
 
     def save(self, name: str) -> None:
         self.check_in_block("SAVEPOINT")
-        if len(self._savepoints) >= SAVEPOINTS_MAX:
-            raise Refusal(LIMIT_EXCEEDED, f"a transaction may have {SAVEPOINTS_MAX} savepoints; release some")
-        self._savepoints.append(
-            _Savepoint(name, self._written, self._settings.values, self._registry.cursors())
-        )
+        portals_made, values = self._registry.portals_made, self._settings.values
+        self._savepoints.add(Savepoint(name, self._written, self.definition, values, portals_made))
 
     @property
     def _written(self) -> int:
@@ -252,29 +251,36 @@ class Transactions:
 
     def release(self, name: str) -> None:
         self.check_in_block("RELEASE SAVEPOINT")
-        del self._savepoints[self._place_of(name) :]
+        self._savepoints.release(name)
 
     async def roll_back_to(self, name: str) -> None:
         self.check_in_block("ROLLBACK TO SAVEPOINT")
-        place = self._place_of(name)
-        if self._savepoints[place].writes != self._written:
-            # A later savepoint must not revive a transaction that has the writes which were to be undone.
-            self._savepoints = []
-            raise Refusal(
-                NOT_SUPPORTED,
-                "ROLLBACK TO SAVEPOINT cannot undo a write",
-                H="Roll back the whole transaction.",
-            )
-        del self._savepoints[place + 1 :]
+        savepoint = self._savepoints.release_after(name)
+        self._cancellation.disable()  # Libraries hide the errors of a rollback.
+        await self._registry.close_portals_since(savepoint.portals_made)
+        await self._undo_writes(savepoint)
+        if self._not_undone and not savepoint.is_of_django:
+            raise _refusal_of_rollback(self._not_undone)
         self.committed.failure = ""
-        self._settings.roll_back(self._savepoints[place].settings)
-        for each, cursor in self._registry.cursors().items():
-            if self._savepoints[place].cursors.get(each) is not cursor:
-                await self._registry.close_portal(each)
+        self._settings.roll_back(savepoint.settings)
         self.begin()
 
-    def _place_of(self, name: str) -> int:
-        for place in reversed(range(len(self._savepoints))):
-            if self._savepoints[place].name == name:
-                return place
-        raise Refusal("3B001", f'savepoint "{name}" does not exist')
+    async def _undo_writes(self, savepoint: Savepoint) -> None:
+        """Undo the writes since a savepoint, or record why they stay."""
+        reason: str | None = None
+        if (mark := savepoint.mark) is not None:
+            reason = await self.of_ledger().roll_back_to(mark.number)
+            if reason is None:
+                self._uncommitted = mark.uncommitted
+                self._savepoints.unmark(mark.number)
+        self.definition = savepoint.definition
+        if savepoint.writes != self._written:
+            self._not_undone = self._not_undone or reason or f"{COMMIT_IN_PARTS} has ended a part since then"
+
+
+def _refusal_of_rollback(reason: str) -> Refusal:
+    return Refusal(
+        NOT_SUPPORTED,
+        f"ROLLBACK TO SAVEPOINT cannot undo the writes, so the whole transaction has failed: {reason}",
+        H="Roll back the whole transaction.",
+    )

@@ -539,6 +539,14 @@ class Transaction:
         with _Call(self.state, writes=may_change(members["statement"])):
             return await self._statement(members, lambda answer: answer.decode(kind))
 
+    async def send_rollback(self, savepoint: int) -> None:
+        """Low-level: undo the writes since a savepoint that a statement of `run_statement` has set."""
+        with _Call(self.state, writes=True):
+            async with self._sending:
+                await self._step(
+                    "POST", "/rollback", encode_json({"savepoint": savepoint}), Answer.check_empty
+                )
+
     async def send_statement(self, members: dict[str, Any]) -> Answer:
         """Send a statement with the request body `members`, and return the undecoded response."""
         with _Call(self.state, writes=may_change(members["statement"])):

@@ -54,6 +54,8 @@ from stele.wire.postgres import (
 )
 from stele.wire.query_time import stream_headers
 
+_NO_SAVEPOINTS = "a node has an older version, which lacks savepoints; upgrade all nodes"
+
 
 class Statement(NamedTuple):
     """One statement with $1, $2 and so on. The node infers the types that are None or left out."""
@@ -248,9 +250,15 @@ class PostgresTransaction:
             session.note_written,
         )
         self._has_begun = False
+        self._has_savepoints = True
+        """False once the leader has refused a savepoint, because it has an older version."""
 
-    async def run(self, statement: Statement) -> AsyncGenerator[Part, None]:
-        """Run a statement in this transaction, and yield its result in parts. See PostgresStatements.run."""
+    async def run(self, statement: Statement, *, savepoint: int | None = None) -> AsyncGenerator[Part, None]:
+        """Run a statement in this transaction, and yield its result in parts. See PostgresStatements.run.
+
+        With `savepoint`, the leader first sets a savepoint with this number, which replaces those with the
+        same or a higher number. Rely on the savepoint only if the statement succeeds.
+        """
         if self._open.failure is not None:
             raise _lost(self._open.failure)
         if statement.writes:
@@ -258,7 +266,7 @@ class PostgresTransaction:
         self._has_begun = True
         try:
             with _explaining_older_nodes():
-                whole = await self._in_one_page(statement)
+                whole = await self._in_one_page(statement, savepoint)
             if whole is not None:
                 yield whole
                 return
@@ -269,6 +277,26 @@ class PostgresTransaction:
         except Unavailable as error:
             self._open.failure = error
             raise _lost(error) from error
+
+    async def roll_back_to(self, savepoint: int) -> str | None:
+        """Undo the writes since a savepoint, and remove it. If the writes stay, return the reason.
+
+        If the leader does not confirm the rollback, the whole transaction is lost. Its next statement or its
+        commit raises that error, because libraries hide the errors of a rollback.
+        """
+        if self._open.failure is not None:
+            return None
+        if not self._has_savepoints:
+            return _NO_SAVEPOINTS
+        try:
+            await self._open.send_rollback(savepoint)
+        except SteleError as error:
+            if error.slug == "route-unknown":  # From an older follower.
+                return _NO_SAVEPOINTS
+            if error.slug == "not-found":
+                return str(error)
+            self._open.failure = error
+        return None
 
     async def cosigned(self, statement: Statement) -> Part:
         """Run a query as of the transaction's block, and verify the replicas' signatures on the result.
@@ -284,14 +312,20 @@ class PostgresTransaction:
             raise Rollback(f"the transaction reads from before block {self._seq_min}, which was acknowledged")
         return await self._statements.cosigned(statement, as_of_seq=read_seq)
 
-    async def _in_one_page(self, statement: Statement) -> Part | None:
+    async def _in_one_page(self, statement: Statement, savepoint: int | None) -> Part | None:
         """Run a statement with a single response; None if its rows must be streamed.
 
         A streamed request could neither begin the transaction nor queue for contended documents.
         """
+        members = statement.members()
+        if savepoint is not None and self._has_savepoints:
+            members["savepoint"] = savepoint
         try:
-            return _whole(await self._open.run_statement(statement.members(), TextRows))
+            return _whole(await self._open.run_statement(members, TextRows))
         except Invalid as error:
+            if error.problem is not None and _unknown_member(error.problem) == "savepoint":
+                self._has_savepoints = False
+                return await self._in_one_page(statement, None)
             if error.problem is None or (error.slug, error.problem.rule) != ("query-too-large", PAGE_RULE):
                 raise
             return None
@@ -341,9 +375,13 @@ def _doubting() -> Iterator[None]:
         raise
 
 
+def _unknown_member(problem: Problem) -> str | None:
+    # A node that knows a member refuses only a value that is too long, and then names the limit.
+    return problem.field if problem.slug == "invalid-field" and problem.limit is None else None
+
+
 def _lacking_feature(problem: Problem) -> str | None:
-    # A node that knows these members refuses only a value that is too long, and then names the limit.
-    unknown = problem.field if problem.slug == "invalid-field" and problem.limit is None else None
+    unknown = _unknown_member(problem)
     if unknown == "dialect" or problem.slug == "route-unknown":
         return "PostgreSQL's dialect"
     return "time zones other than UTC" if unknown == "time_zone" else None
