@@ -424,6 +424,7 @@ class RaftCore:
         commit rule runs in this tick and counts this node.
         """
         state, log = self.state, self._log
+        self._intake.discard()  # A crash may have left a part of a snapshot, which would block erasures.
         self.reads.begin_leadership()
         self.replication.follow_membership()
         log.append_new(state.term, Kind.NO_OP, b"")

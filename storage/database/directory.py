@@ -9,12 +9,13 @@
     backup/       a copy of it that a client fetches (hard links)
     received/     the part of another node's copy that was received
     completing/   a copy of store/ that gets the received rows; on a node without data, the received copy
+    ….tmp/        RocksDB's name for checkpoint/, backup/ or completing/ until it has made all links
     next/         the completed copy, which replaces store/ when the store is opened
     former/       a database that was replaced, being deleted
     restoring/    the part of a backup that `steled restore` or `stele backup restore` has written
     damaged-…/    a database that was set aside (`set_aside`), with the time; never deleted automatically
     kept-…/       the same for a database that may have writes which the cluster lacks
-    found-…/      an operator's files that were in backup/ or checkpoint/; never deleted automatically
+    found-…/      an operator's files that were in backup/ or checkpoint/; they are never deleted
     lock          held by the process that uses the directory
 
 Each step from received/ on is one rename, synced before the next. After a power cut at any moment, the next
@@ -78,7 +79,18 @@ Plain copies of the folder include this file, but backups and snapshots do not. 
 `synced` file behind when they install a backup or snapshot. Without this tag, that stale file is ignored.
 """
 
-COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER)
+CHECK_PREFIX = "LOCK."
+"""Begins the name of a folder in which a copy's table is checked (`engine.check_table_file`).
+
+Every release takes such a name for a file of RocksDB, and so deletes the folder with the copy.
+"""
+
+_EARLIER_CHECK = "tmp" + "[a-z0-9_]" * 8
+"""A glob for the names that releases up to 0.7.0 gave such a folder. It links a table, with its contents."""
+
+_STAGED = tuple(f"{name}.tmp" for name in (CHECKPOINT, BACKUP, COMPLETING))
+
+COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER, *_STAGED)
 
 Step = Callable[[str], None]
 
@@ -114,8 +126,12 @@ def remove(path: Path) -> None:
 
 
 def remove_copy(folder: Path) -> None:
-    """Deletes backup/ or checkpoint/, but saves any files that an operator has put there. Raises OSError."""
-    foreign = [each for each in folder.glob("*") if not _FILE_OF_ROCKSDB.fullmatch(each.name)]
+    """Deletes a copy such as backup/, but saves any files that an operator has put there. Raises OSError."""
+    foreign = [
+        each
+        for each in folder.glob("*")
+        if not _FILE_OF_ROCKSDB.fullmatch(each.name) and not _is_earlier_check(each)
+    ]
     if foreign and not folder.is_symlink():  # `remove` refuses a link, and leaves its target alone.
         saved = Path(tempfile.mkdtemp(prefix=f"{FOUND}{folder.name}-", dir=folder.parent))
         for each in foreign:
@@ -125,6 +141,38 @@ def remove_copy(folder: Path) -> None:
             "%s is a temporary folder of the node, so your files there were moved to %s", folder, saved
         )
     remove(folder)
+
+
+def _is_earlier_check(folder: Path) -> bool:
+    """Whether a folder is only an earlier release's check of a table. An operator's may have such a name."""
+    if not folder.match(_EARLIER_CHECK) or folder.is_symlink() or not folder.is_dir():
+        return False
+    if not os.access(folder, os.R_OK | os.W_OK | os.X_OK):
+        return False
+    # RocksDB's repair moves files into lost/. Unlike a database, a check has no write-ahead log.
+    files = [each for each in folder.rglob("*") if each != folder / "lost"]
+    suffixes = [each.suffix for each in files]
+    return (
+        all(_FILE_OF_ROCKSDB.fullmatch(each.name) and each.name != TAG for each in files)
+        and suffixes.count(".sst") <= 1
+        and ".log" not in suffixes
+    )
+
+
+def _found_checks(path: Path) -> list[Path]:
+    """The folders in found-…/ that may be checks, which releases 0.6.0 and 0.7.0 took for an operator's."""
+    return [each for name in (CHECKPOINT, BACKUP) for each in path.glob(f"{FOUND}{name}-*/{_EARLIER_CHECK}")]
+
+
+def _remove_found_checks(path: Path) -> None:
+    for folder in filter(_is_earlier_check, _found_checks(path)):
+        remove(folder)
+        sync_directory(folder.parent)  # Erasures are reported as complete from now on.
+        logging.getLogger(__name__).info(
+            "deleted %s, which an interrupted backup or snapshot had left", folder
+        )
+        if not folder.parent.is_symlink() and not any(folder.parent.iterdir()):
+            folder.parent.rmdir()
 
 
 def free_size_bytes(path: Path) -> int:
@@ -258,8 +306,9 @@ def prepare(path: Path, step: Step = nothing) -> Path:
         raise StoreDamaged(f"cannot open {path / STORE}: CURRENT is missing beside tables", file="CURRENT")
     for leftover in (FORMER, COMPLETING):
         remove(path / leftover)
-    for leftover in (CHECKPOINT, BACKUP):
+    for leftover in (CHECKPOINT, BACKUP, *_STAGED):
         remove_copy(path / leftover)
+    _remove_found_checks(path)
     return path / STORE
 
 
@@ -336,14 +385,14 @@ def was_set_aside(path: Path) -> bool:
 def unused_databases(path: Path) -> list[Path]:
     """Databases in a data directory, or parts of them, that only an operator deletes.
 
-    These are databases that were set aside, unfinished restores and an operator's copies. Raises OSError.
+    These are databases that were set aside, unfinished restores, an operator's copies, and checks of tables
+    that the start could not tell from an operator's files. Raises OSError.
     """
+    folders = [each for each in path.iterdir() if each.name not in (STORE, *COPIES)]
     return sorted(
         each
-        for each in path.iterdir()
-        if each.name not in (STORE, *COPIES)
-        and each.is_dir()
-        and (_has_contents(each) or (is_aside(each) and _has_contents(each / STORE)))
+        for each in (*folders, *path.glob(f"{RESTORING}/*/{STORE}"), *_found_checks(path))
+        if each.is_dir() and (_has_contents(each) or (is_aside(each) and _has_contents(each / STORE)))
     )
 
 

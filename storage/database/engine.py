@@ -48,6 +48,7 @@ from storage import keys, limits
 from storage.database import disk, sparse_ranges
 from storage.database.cache_sizes import OF_TOOLS, CacheSizes
 from storage.database.clean_end import has_ended_cleanly
+from storage.database.directory import CHECK_PREFIX
 from storage.database.failures import failure, has_skipped_too_many, is_locked, opening_failure
 from storage.database.log_records import check_log_records, newest_log_named
 from storage.database.sparse_ranges import Change, Row, SparseRange, SparseRanges
@@ -441,12 +442,9 @@ class Engine:
         afterwards. Raises `StorageFailed`. Raises `FilesRemain` if a hard-linked copy exists at the start,
         if an old file does not disappear, or after `stop_rewriting`.
         """
-        if any(_status_of(path).links > 1 for path in self._files(".log", ".sst")):
-            raise RewriteDeferred(
-                "a copy of the database shares its files by hard links. If no backup or snapshot is running, "
-                f"stop the node and replace the linked files in {self._path} by plain copies. "
-                "The other copy keeps the erased contents"
-            )
+        for path in self._files(".log", ".sst"):
+            if _status_of(path).links > 1:
+                raise FilesRemain(f"{path} has a hard link in another folder")
         with self._sparse_lock:  # Its bounds and recent changes may have erased values.
             self._sparse.forget(_ENTRIES_START, _ENTRIES_END)
         ranges = self._merged(ranges)
@@ -632,7 +630,7 @@ def check_table_file(file: Path) -> None:
     """
     if file.suffix != ".sst":
         return
-    with TemporaryDirectory(dir=file.parent) as folder:
+    with TemporaryDirectory(prefix=CHECK_PREFIX, dir=file.parent) as folder:
         link = Path(folder, file.name)
         link.hardlink_to(file)
         failed: Exception | None = None

@@ -29,6 +29,7 @@ from storage.database.engine import Batch, Engine
 from storage.erasure import erased_ranges
 from storage.erasure.erased_ranges import IndexPlaces, Range, stem_of, under
 from storage.erasure.uncleared import Summary
+from storage.errors import FilesRemain
 from storage.index.tombstones import Tombstones
 from storage.ledger_state import LedgerState, declarations_of
 
@@ -259,9 +260,13 @@ class Clearing:
         # A range tombstone can have an erased key in any file of its index.
         prefixes = {prefix for places, _, _ in work.entries for prefix in places.prefixes}
         ranges.update(map(under, self._tombstones.among(prefixes)))
-        self._engine.rewrite([*ranges])
-        if rebuilt_meanwhile := self._tombstones.among(prefixes):
-            self._engine.rewrite([*map(under, rebuilt_meanwhile)])
+        try:
+            self._engine.rewrite([*ranges])
+            if rebuilt_meanwhile := self._tombstones.among(prefixes):
+                self._engine.rewrite([*map(under, rebuilt_meanwhile)])
+        except FilesRemain:
+            self._lock.check_no_copies()  # A backup that has begun meanwhile is no cause for an alarm.
+            raise
         self._lock.check_no_copies()
 
 

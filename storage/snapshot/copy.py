@@ -26,8 +26,8 @@ class StoreCopy:
     """A copy of the database as it is now, in backup/ of the data directory.
 
     Its files are hard links: it takes little room at first, but keeps files that the database would delete.
-    Making and removing it may take long, and belong on a thread. Raises DiskSpaceShort, StorageFailed and
-    OSError.
+    Making it may take long, and belongs on a thread. The caller removes the folder, also after a failure.
+    Raises DiskSpaceShort, StorageFailed and OSError.
     """
 
     def __init__(self, engine: Engine, data_dir: Path) -> None:
@@ -52,6 +52,3 @@ class StoreCopy:
     def open(self, name: str) -> int:
         """A descriptor for reading a file of the copy."""
         return os.open(self._path / name, os.O_RDONLY | os.O_CLOEXEC)
-
-    def remove(self) -> None:
-        directory.remove_copy(self._path)

@@ -29,6 +29,7 @@ from node.telemetry import Metrics
 from node.upkeep.archive_segments import journal_ends
 from stele.wire.cluster import DatabaseFile, DatabaseHead, JournalComparison
 from storage import keys
+from storage.database.directory import BACKUP, remove_copy
 from storage.errors import DiskSpaceShort
 from storage.limits import LEDGERS_MAX
 from storage.snapshot.copy import StoreCopy
@@ -138,15 +139,15 @@ async def make_backup(
         await completeness.reached()
         try:
             copy = await on_thread(partial(StoreCopy, store.engine, config.data_dir))
-        except DiskSpaceShort as error:
-            raise Problem("disk-space-short", str(error)) from error
-        cast(Connection, call.request.protocol).unread_timeout_s = BACKUP_UNREAD_TIMEOUT_S
-        try:
+            cast(Connection, call.request.protocol).unread_timeout_s = BACKUP_UNREAD_TIMEOUT_S
             response = await _send(call, config, copy, asked, gate)
             running.metrics.backup_sent.set_to_current_time()
             return response
+        except DiskSpaceShort as error:
+            raise Problem("disk-space-short", str(error)) from error
         finally:
-            await on_thread(copy.remove)
+            # Also if making the copy has failed or was cancelled: the folder would block erasures.
+            await on_thread(partial(remove_copy, config.data_dir / BACKUP))
 
 
 async def _send(

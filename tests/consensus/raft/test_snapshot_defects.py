@@ -98,6 +98,15 @@ def test_f4_a_log_that_holds_the_snapshots_last_entry_is_kept(tmp_path: Path) ->
     assert DurableLog(bench.store).last_index == 10
 
 
+def test_a_new_leader_discards_a_part_that_an_earlier_process_has_received(tmp_path: Path) -> None:
+    sink = MemorySink()
+    sink.kept = b"x"
+    bench = Bench(tmp_path, snapshot_sink=sink)
+    bench.elect()
+    bench.ready()
+    assert sink.kept == b""
+
+
 def test_f4_a_log_with_another_entry_there_takes_the_snapshot(tmp_path: Path) -> None:
     bench, sink = follower(tmp_path, last=10, commit_index=2)
     assert bench.answer_to("n2", chunk(5, 2, b"x")) == SnapshotResponse(2, bytes(32), True, 1)

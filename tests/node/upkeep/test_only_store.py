@@ -160,12 +160,11 @@ def test_a_repaired_sole_voter_names_its_old_database_which_can_return(node, dat
 def test_an_operators_files_in_a_temporary_folder_are_saved(node, data, name, is_running):
     files = ["files/000012.sst", "20270102.tar", ".note"]
     with closing(open_store(node.config, silent)) as store:
-        StoreCopy(store.engine, data).remove()
         (data / name / "files").mkdir(parents=True)
         for each in [*files, "000013.sst"]:
             (data / name / each).write_text(each)
         if is_running:
-            StoreCopy(store.engine, data).remove()
+            StoreCopy(store.engine, data)
     assert has_ledger(node.config)
     (saved,) = data.glob("found-*")
     assert sorted(each.read_text() for each in saved.rglob("*") if each.is_file()) == sorted(files)
