@@ -351,6 +351,7 @@ class Services:
             self.expiry_pause,
             self.leader_reach,
             self.archiver,
+            self.erasing,
         )
         self.streams = ChangeStreams(
             config, self.machine, replica, self.health, self.views, self.metrics, SharedEvents(), gate

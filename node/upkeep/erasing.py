@@ -48,7 +48,7 @@ ERASURE_RETRY_S = 10.0
 """The delay before rewriting files again, after RocksDB has kept obsolete files with erased data."""
 
 DEFERRED_S_MAX = 3600.0
-"""A snapshot or backup may delay an erasure this long before the node logs an error."""
+"""A snapshot or backup may delay an erasure this long before the node raises an alarm."""
 
 Waiting = Literal["log", "files"]
 """Where a node still has to purge erased data: first its Raft log, then its database files."""
@@ -85,6 +85,8 @@ class Erasing:
         self._stamps = stamps
         self._rewriting: asyncio.Future[None] | None = None
         self._retries = 0
+        self._obstacle: str | None = None
+        """Why the last pass has failed, unless it only waits for a backup or snapshot."""
         self._awaited_due_s, self._expired_due_s = 0.0, asyncio.get_running_loop().time() + pauses.left_s()
         """The earliest event-loop times for purging erased data from database files.
 
@@ -98,6 +100,15 @@ class Erasing:
         """
         if self._rewriting is not None:
             await asyncio.wait([self._rewriting])
+
+    def alarm(self) -> str | None:
+        """The text of the alarm `erasure-blocked`; None unless an obstacle needs an operator."""
+        if self._obstacle is None:
+            return None
+        return (
+            f"erased contents stay in this node's files, because {self._obstacle}. Do not change the "
+            'files in its folder store: follow docs/runbooks/damage.md, "An erasure is blocked"'
+        )
 
     def waiting_for(self, index: int) -> Waiting:
         """What this node still has to clear for the erasure in Raft entry `index`."""
@@ -183,12 +194,14 @@ class Erasing:
         except FilesRemain as error:
             self._retries += 1
             if isinstance(error, RewriteDeferred) and self._retries * ERASURE_RETRY_S <= DEFERRED_S_MAX:
+                self._obstacle = None
                 _log.info("erased contents stay in this node's files for now; retrying", reason=str(error))
             else:
-                _log.error("could not erase all files; retrying", reason=str(error))
+                self._obstacle = str(error)
+                _log.error("could not erase all files; retrying", reason=self.alarm())
             self._awaited_due_s = loop.time() + ERASURE_RETRY_S
             return
-        self._retries = 0
+        self._retries, self._obstacle = 0, None
         # On a busy machine, most of a pass is a wait for the processor, which needs no pause.
         now_s = loop.time()
         used_s = min(_other_threads_time_s() - used_before_s, now_s - began_s)

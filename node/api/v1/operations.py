@@ -34,6 +34,7 @@ from node.upkeep.archiver import Archiver
 from node.upkeep.certificate_expiry import CertificateExpiry
 from node.upkeep.clocks import Clocks
 from node.upkeep.disk_space import DiskSpace
+from node.upkeep.erasing import Erasing
 from node.upkeep.expiry_pause import ExpiryPause
 from node.upkeep.resources import few_open_files
 from node.upkeep.snapshots import Sink
@@ -99,6 +100,7 @@ class Health:
     expiry_pause: ExpiryPause
     leader_reach: LeaderReach
     archiver: Archiver
+    erasing: Erasing
     draining = False
     """Whether the node is shutting down."""
 
@@ -168,6 +170,7 @@ class Health:
             "provider-unreachable": self.provider.alarms(),
             "upgrade-overdue": self.upgrading.alarms(),
             "former-database": _unused_databases(self.config),
+            "erasure-blocked": [self.erasing.alarm()],
             "import-unfinished": _unfinished_imports(self.store),
             "expiry-paused": self.expiry_pause.alarms(),
             "archive-behind": [self.archiver.lag_alarm()],

@@ -193,7 +193,7 @@ def _waits(replica: ErasureReplica) -> str:
         case "files" if awaited:
             return f"clears its files after {awaited}"
         case "files":
-            return "still has it in its files (if that lasts, the node logs the reason)"
+            return "still has it in its files (if that lasts, see stele cluster check)"
         case "block":
             return "has not received it yet"
         case "answer":

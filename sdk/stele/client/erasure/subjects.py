@@ -574,7 +574,10 @@ def pause_end_text(until: datetime) -> str:
     text = until.isoformat(timespec="seconds")
     if until - datetime.now(UTC) <= timedelta(hours=1):
         return text
-    return f"{text}; to end that pause, restart the node with the setting expired_pause_max_s = 60"
+    return (
+        f"{text}; any requested erasure ends that pause. Otherwise restart the node with the setting "
+        "expired_pause_max_s = 60, and remove the setting when the files are cleared"
+    )
 
 
 def _delay_of(replica: ErasureReplica) -> str:
