@@ -13,6 +13,7 @@ from typing import get_args
 
 from chaos.checkers.anomaly import Anomaly
 from chaos.faults.clocks import OFFSETS_S, ClockSkew
+from chaos.faults.copies import KillInBackup, KillInSnapshot
 from chaos.faults.disks import BitFlip, FailingDisk, HungDisk, PowerLoss, TornWrite, WipedDisk
 from chaos.faults.fault import Fault, Happened, PromiseBroken, Then
 from chaos.faults.operations import (
@@ -53,7 +54,7 @@ _OF_LEADERS = ("isolate, then kill",)
 """Faults that have no effect at other nodes."""
 _SECOND_AFTER_S = 1.0
 _FAILING: tuple[DiskMode, ...] = ("full", "write fails", "sync fails", "slow")
-_IN_TURN = frozenset({*get_args(Damage), HungDisk.kind})
+_IN_TURN = frozenset({*get_args(Damage), HungDisk.kind, KillInBackup.kind, KillInSnapshot.kind})
 """Faults of a schedule that wait for each other, because a cluster need not survive two bad disks."""
 
 
@@ -83,6 +84,7 @@ class Nemesis:
             "kill": lambda node: Kill([node]),
             "kill a majority": self._kill_majority,
             "kill all": lambda node: Kill(list(cluster.nodes.values()), "kill all"),
+            KillInBackup.kind: partial(KillInBackup, cluster),
             "zone lost": lambda node: zone_lost(cluster, node.zone),
             "pause": lambda node: Pause([node]),
             "restart": lambda node: Restart(node),
@@ -128,6 +130,7 @@ class Nemesis:
             makers["power loss of all"] = lambda _: PowerLoss(list(nodes), self._rng, "power loss of all")
         if len(nodes) > 2:
             makers["disk wiped"] = partial(WipedDisk, self._cluster)
+            makers[KillInSnapshot.kind] = lambda _: KillInSnapshot(self._cluster, self._rng)
             makers["bit flip"] = partial(BitFlip, self._cluster, rng=self._rng)
         # With an even number of voters, two majorities share more than one node.
         if len(nodes) > 2 and len(nodes) % 2:

@@ -3,6 +3,8 @@
 Half of the faults hit the leader. One kind of membership change cuts off the clients, because writes can
 hide errors in elections.
 
+Nodes are also killed at the moments at which a backup or snapshot has temporary files.
+
 A disk can also hang, or lose synced data. When a disk loses data, the test makes other nodes lag, so that
 the damaged node and the lagging nodes form a majority. If the damaged node stops with status 70, it is
 repaired by docs/runbooks/damage.md. Status 70 without injected damage fails the run.

@@ -116,8 +116,12 @@ class Keeping:
     async def judge(self) -> list[Anomaly]:
         if not self.judged:
             return []
-        async with nodes_at(self._endpoints, self._rng) as nodes, asyncio.timeout(_ERASED_WITHIN_S):
-            await self._erase_the_rest(nodes)
+        try:
+            async with nodes_at(self._endpoints, self._rng) as nodes, asyncio.timeout(_ERASED_WITHIN_S):
+                await self._erase_the_rest(nodes)
+        except TimeoutError:
+            late = f"one is incomplete after {_ERASED_WITHIN_S:.0f} s; see node.erasing in the nodes' logs"
+            return [Anomaly("every erasure completes", late), *self._found][:_FOUND_MAX]
         self.gone = self._secret
         for endpoint in self._endpoints:
             self._found += await self._check(endpoint)

@@ -29,6 +29,20 @@ def test_documents_files_and_contexts_survive_faults(tmp_path):
     assert verdict["judged"]["restored blocks"] > 0
 
 
+@pytest.mark.timeout(600)
+@pytest.mark.slow
+@pytest.mark.faults
+def test_erasures_complete_after_kills_in_backups_and_snapshots(tmp_path):
+    out = tmp_path / "run"
+    options = "--scenario=copies-interrupted", "--seed=0", "--operations=1000", "--disks=folders"
+    subprocess.run(
+        [sys.executable, "-m", "chaos", "run", *options, "--trial=keeping", f"--out={out}"], check=True
+    )
+    verdict = json.loads((out / "verdict.json").read_text())
+    assert verdict["faults"].keys() == {each.kind for each in find("copies-interrupted").faults}
+    assert verdict["judged"][Keeping.name] > 0
+
+
 @pytest.mark.extended
 @pytest.mark.timeout(300)
 @pytest.mark.slow
