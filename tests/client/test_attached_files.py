@@ -134,8 +134,8 @@ async def test_a_file_that_changes_is_refused(ledger, tmp_path, later, sent_byte
     assert await fetched(ledger, touched) == later
 
 
-async def test_a_growing_file_is_attached_up_to_its_first_size(ledger, tmp_path, client_log):
-    path, content = tmp_path / "a", content_of(CHUNK_SIZE_BYTES + 5)
+async def test_a_growing_log_is_attached_up_to_its_first_size(ledger, tmp_path, client_log):
+    path, content = tmp_path / "a", content_of(CHUNK_SIZE_BYTES // 2 + 5).hex().encode()
     path.write_bytes(content)
     with path.open("ab", buffering=0) as log:
         first = await ledger.attach("people", "p", path, progress=lambda *_: log.write(b"line\n"))

@@ -4,6 +4,8 @@ import gzip
 import io
 import json
 import os
+import random
+import tarfile
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -274,6 +276,85 @@ def test_a_touched_file_is_read_until_it_is_rewritten(tmp_path, offsets):
         path.write_bytes(b"x" + content[1:])
         with pytest.raises(InputError, match="has changed"):
             check_unchanged(file)
+
+
+def tar():
+    with tarfile.open(fileobj=(file := io.BytesIO()), mode="w") as archive:
+        archive.addfile(tarfile.TarInfo("notes\n.txt"))
+    return file.getvalue()
+
+
+LOG = "𝄞 é\x1b[0m\x01\n" * 50_000
+TEXTS = {
+    **{
+        each: LOG.encode(each)
+        for each in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
+    },
+    "cp1252": "é€\n".encode("cp1252") * 9,
+    "first line": "a line without an end".encode("utf-16"),
+    "cut utf-8": ("a" + "𝄞" * 200_000).encode(),
+    "cut utf-16": ("𝄞" * 200_000).encode("utf-16"),
+}
+OTHERS = {
+    "random": lambda: random.Random(1).randbytes(5_000),
+    "marked": lambda: b"\xff\xfe" + random.Random(1).randbytes(5_000),
+    "pdf": lambda: b"%PDF-1.4\n1 0 obj\n<< /Type /Catalog >>\nendobj\n",
+    "installer": lambda: b"#!/bin/sh\n" * 9_000 + gzip.compress(b"program", mtime=0),
+    "tar": tar,
+    "zip": workbook,
+    "parquet": parquet,
+}
+
+
+def read_growing(path, content, size_bytes, **options):
+    """Read a file as an attachment is read. It has only `size_bytes` of its content at first."""
+    path.write_bytes(content[:size_bytes])
+    with path.open("rb") as stream, UserFile(stream, "a", **options) as file:
+        file.measure(len(content))
+        append(path, content[size_bytes:])
+        file.check_unchanged()
+        return file.size_bytes, stream.tell()
+
+
+@pytest.mark.parametrize("kind", TEXTS)
+def test_text_in_any_encoding_may_grow_unless_that_is_refused(tmp_path, kind):
+    path, content = tmp_path / "a", TEXTS[kind]
+    for size_bytes in (0, 1, len(content) - 1):
+        assert read_growing(path, content, size_bytes) == (size_bytes, size_bytes)
+        with pytest.raises(user_files.FileChanged):
+            read_growing(path, content, size_bytes, refuse_growth=True)
+    assert read_growing(path, content, len(content), refuse_growth=True)[0] == len(content)
+
+
+@pytest.mark.parametrize("kind", OTHERS)
+def test_no_other_file_may_grow_whatever_it_began_with(tmp_path, kind):
+    path, content = tmp_path / "a", OTHERS[kind]()
+    for size_bytes in (0, 2, len(content) - 1):
+        with pytest.raises(user_files.FileChanged):
+            read_growing(path, content, size_bytes)
+    assert read_growing(path, content, len(content))[0] == len(content)
+
+
+@pytest.mark.parametrize("kind", OTHERS)
+def test_an_empty_file_that_becomes_another_format_is_not_loaded_as_an_empty_log(tmp_path, kind):
+    (path := tmp_path / "a").touch()
+    with pytest.raises(InputError, match="has changed"):
+        load_growing(path, OTHERS[kind]())
+
+
+@pytest.mark.parametrize("name", LOGS)
+@pytest.mark.parametrize("is_redirected", [False, True])
+def test_a_load_can_refuse_the_growth_of_text(tmp_path, monkeypatch, name, is_redirected):
+    path = tmp_path / name
+    path.write_bytes("".join(LOGS[name][:2]).encode())
+    options = LoadOptions(key="id", format="csv" if name == "a.csv" else None, refuse_growth=True)
+    records = Records("-" if is_redirected else path, options)
+    with path.open() as file:
+        monkeypatch.setattr("sys.stdin", file)
+        with pytest.raises(InputError, match="has changed"), records.open() as source:  # noqa: PT012
+            append(path, LOGS[name][2].encode())
+            list(records.lines(source))
+    assert load_growing(path, b"", refuse_growth=True) == (DOCUMENTS, [])
 
 
 def test_an_exhausted_stream_logs_a_warning(caplog):

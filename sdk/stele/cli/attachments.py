@@ -45,6 +45,7 @@ def put_attachment(
     if_version: int | None = None,
     if_absent: Flag = False,
     idempotency_key: str | None = None,
+    refuse_growth: Flag = False,
     unsigned: Flag = False,
     context: Context = (),
     session: Session = SESSION,
@@ -69,6 +70,9 @@ def put_attachment(
         Write only if the document does not exist.
     idempotency_key
         A repeated command with the same key does not write again.
+    refuse_growth
+        Fail if a text file grows meanwhile, as an unfinished copy does. By default it is taken for a log, and
+        stored up to the size that it had at first. Other files must never grow.
     unsigned
         Write an unsigned revision although STELE_SIGN_AS is set. Signatures do not cover files.
     """
@@ -99,6 +103,7 @@ def put_attachment(
             if_absent=if_absent,
             idempotency_key=idempotency_key,
             progress=progress,
+            refuse_growth=refuse_growth,
         )
     session.printer().items(attached.attachments, COLUMNS)
 

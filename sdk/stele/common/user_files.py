@@ -2,6 +2,9 @@
 
 `open_unchanged` is for callers that act on each piece at once. `UserFile` is for callers that commit the file
 as a whole, and can therefore compare its content first.
+
+Only text may grow while it is read, as a log does. The start of any other file is useless without its end.
+Text can also be an unfinished export, which only the user knows: `refuse_growth` makes all growth an error.
 """
 
 from __future__ import annotations
@@ -13,12 +16,26 @@ import stat
 import tempfile
 import threading
 import weakref
+from contextlib import suppress
 from typing import IO, Any
 
 from stele.common.errors import InputError
 from stele.common.observer import log_warning
+from stele.common.text import NotText, decode_start, is_marked
 
 _PIECE_SIZE_BYTES = 512 << 10
+
+_NOT_TEXT_STARTS = (
+    b"%PDF-",
+    b"%!PS",
+    b"{\\rtf",
+    b"!<arch>\n",
+    b"age-encryption.org/",
+    b"-----BEGIN ",
+    b"PK\x03\x04",
+    b"\x1f\x8b",
+)
+"""The magic bytes of documents, archives and ciphertexts whose start need not have a NUL byte."""
 
 
 class FileChanged(InputError):
@@ -29,7 +46,7 @@ class FileChanged(InputError):
 
 
 class FileGrown(FileChanged):
-    """A file has only gained bytes at its end. A reader of whole records may treat this as the end."""
+    """A file has only gained bytes at its end. If it `may_grow`, a reader can treat this as the end."""
 
     def __init__(self, name: str, first_size_bytes: int, added_bytes: int) -> None:
         super().__init__(name)
@@ -37,13 +54,39 @@ class FileGrown(FileChanged):
         self.added_bytes = added_bytes
 
 
-def open_unchanged(file: str | int, name: str) -> io.BufferedReader:
+def _is_text(file: IO[bytes], encoding: str = "utf-8") -> bool:
+    """Judge a file by its present first piece, because it may have been empty when it was opened.
+
+    Text has no NUL character. It need not be valid UTF-8, because many logs have another encoding.
+    """
+    position = file.tell()
+    file.seek(0)
+    start = file.read(_PIECE_SIZE_BYTES)
+    file.seek(position)
+    if start.startswith(_NOT_TEXT_STARTS):
+        return False
+    if b"\0" not in start:
+        return True
+    for each in (encoding, "utf-16-le", "utf-16-be"):
+        with suppress(NotText):
+            if "\n" in decode_start(start, each) or is_marked(start):
+                return True
+    return False
+
+
+def open_unchanged(file: str | int, name: str, *, refuse_growth: bool = False) -> io.BufferedReader:
     """Open a path or a descriptor. Reads raise FileChanged once a regular file is cut or rewritten.
 
     A growing file is read up to its present size. There, reads raise FileGrown instead of returning b"", so
-    `readline` never returns half a line.
+    `readline` never returns half a line. With `refuse_growth`, the first read after the growth raises it.
     """
-    return io.BufferedReader(_Unchanged(file, name))
+    return io.BufferedReader(_Unchanged(file, name, refuse_growth))
+
+
+def may_grow(file: IO[bytes], encoding: str) -> bool:
+    """Whether the caller may take FileGrown as the end of a file from `open_unchanged`."""
+    raw = getattr(file, "raw", None)
+    return isinstance(raw, _Unchanged) and not raw.refuses_growth and _is_text(raw, encoding)
 
 
 def check_unchanged(file: IO[bytes]) -> None:
@@ -63,8 +106,9 @@ def status_of(file: IO[bytes]) -> os.stat_result | None:
 class _Unchanged(io.FileIO):
     """Hashes the file up to the furthest byte read, to tell a touched or grown file from a rewritten one."""
 
-    def __init__(self, file: str | int, name: str) -> None:
+    def __init__(self, file: str | int, name: str, refuse_growth: bool) -> None:
         super().__init__(file, closefd=not isinstance(file, int))
+        self.refuses_growth = refuse_growth
         self._name, self._compared = name, os.fstat(self.fileno())
         self._is_regular = stat.S_ISREG(self._compared.st_mode)
         self._first_size_bytes = self._seen_size_bytes = self._compared.st_size
@@ -94,7 +138,7 @@ class _Unchanged(io.FileIO):
         self._note_read(memoryview(buffer)[:size_bytes])
         if not has_grown:
             self._compare(status)
-        elif not size_bytes:
+        elif self.refuses_growth or not size_bytes:
             self.check()
         return size_bytes
 
@@ -183,13 +227,13 @@ _spools: dict[int, _Spool] = {}
 class UserFile:
     """Context manager: thread-safe random access to a binary file, from its current position on.
 
-    A growing file is read up to its measured size. On exit the file is at that position, or after an
+    A growing text file is read up to its measured size. On exit the file is at that position, or after an
     exception back at its starting position. Worker threads left over from a cancelled call can no longer seek
     in it. The methods block, and raise OSError and InputError.
     """
 
-    def __init__(self, stream: IO[bytes], name: str) -> None:
-        self._stream, self._name = stream, name
+    def __init__(self, stream: IO[bytes], name: str, *, refuse_growth: bool = False) -> None:
+        self._stream, self._name, self._refuses_growth = stream, name, refuse_growth
         self._spool: _Spool | None = None
         if not (hasattr(stream, "seekable") and stream.seekable()):
             self._spool = _spools[id(stream)] = _spools.get(id(stream)) or _Spool(stream)
@@ -237,13 +281,15 @@ class UserFile:
         self.sha256 = self._present_sha256()
 
     def check_unchanged(self) -> None:
-        """Raise FileChanged unless the file still begins with the measured content, and seek past it."""
+        """Raise FileChanged for any change but the permitted growth of text. Seeks past the stored part."""
         # Seeking to the file's end also discards what the file object has buffered.
-        self._added_bytes = self._present_size_bytes() - self.size_bytes
-        if self._added_bytes < 0 or self._present_sha256() != self.sha256:
+        if self._present_size_bytes() < self.size_bytes or self._present_sha256() != self.sha256:
             raise FileChanged(self._name)
+        self._added_bytes = max(0, self._present_size_bytes() - self.size_bytes)
         with self._lock:
             self._file.seek(self._held_start() + self.size_bytes)
+            if self._added_bytes and (self._refuses_growth or not _is_text(self._file)):
+                raise FileChanged(self._name)
 
     def read(self, offset_bytes: int, size_bytes_max: int) -> bytes:
         """Read bytes at an offset. Raises FileChanged if the file has become shorter since `measure`."""

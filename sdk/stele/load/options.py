@@ -30,6 +30,10 @@ class LoadOptions:
     encoding: str | None = None
     """Encoding of a file without a byte order mark, such as cp1252; by default UTF-8."""
 
+    refuse_growth: bool = False
+    """Fail if the file grows during the load, as an unfinished copy does. By default, a growing text file is
+    taken for a log, and loaded up to the size that it had at first."""
+
     key: str | None = None
     """Field of the document that is its key; within an object its path, such as '_id.$oid'."""
 

@@ -86,7 +86,7 @@ class Records:
     A refused record is replaced by a line that the server refuses, and an empty one by an empty line, so that
     every record keeps its line number when the load is repeated. Reading raises InputError and UsageError.
     A file that does not fit the table is refused before its first line. A growing text file is read up to the
-    size that it had when it was opened.
+    size that it had when it was opened, unless the options have `refuse_growth`.
     """
 
     _used_stdin: ClassVar[object] = None
@@ -137,7 +137,10 @@ class Records:
     def open(self) -> Iterator[Source]:
         """Open the input file and yield a Source to pass to `lines()`. It also reports reading progress."""
         with ExitStack() as stack:
-            source = stack.enter_context(opened(self._path, self._options.encoding, cure=ENCODING_CURE))
+            encoding, refuse_growth = self._options.encoding, self._options.refuse_growth
+            source = stack.enter_context(
+                opened(self._path, encoding, cure=ENCODING_CURE, refuse_growth=refuse_growth)
+            )
             if self._options.sheet is not None and source.container != "xlsx":
                 raise UsageError(f"--sheet is for workbooks, and {source.name} is not one")
             if self._options.skip_last_lines and (
@@ -200,10 +203,10 @@ class Records:
         try:
             check_unchanged(source.raw)
         except FileGrown as grown:
-            if not source.may_grow:
-                raise
             if may_be_cut:
                 raise LastRecordCut(source.name) from None
+            if not source.may_grow:
+                raise
             self.added_bytes = grown.added_bytes
             self._warn(
                 f"{source.name} has grown by {plural(grown.added_bytes, 'byte')} while it was read: these "

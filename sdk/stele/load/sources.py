@@ -16,7 +16,7 @@ from stele.common.errors import InputError, UsageError
 from stele.common.local_paths import local_path
 from stele.common.text import CutCharacter, NotText, Utf8Stream, check_encoding
 from stele.common.text import read_exact as read_exact
-from stele.common.user_files import open_unchanged, status_of
+from stele.common.user_files import may_grow, open_unchanged, status_of
 from stele.encryption import Identities, IdentityNeeded
 from stele.encryption.streams import AGE_STARTS, decrypting
 from stele.load.standard_input import standard_input
@@ -73,8 +73,8 @@ class Source:
 
     @property
     def may_grow(self) -> bool:
-        """Whether the start of the file can be read without its end: it is text, and not compressed."""
-        return self.container is None and self.unpacked is self.raw
+        """Whether the start of a growing file may be read without its end."""
+        return may_grow(self.raw, self.encoding)
 
     @property
     def rewindable(self) -> bool:
@@ -101,6 +101,7 @@ def opened(
     *,
     cure: str = "save it as UTF-8",
     identities: Identities | None = None,
+    refuse_growth: bool = False,
 ) -> Iterator[Source]:
     """Open a file, or standard input for "-"; decompress gzip. Only callers with `identities` can decrypt.
 
@@ -115,9 +116,10 @@ def opened(
     try:
         with ExitStack() as stack:
             if path == STANDARD_INPUT:
-                raw, size_bytes = stack.enter_context(standard_input()), None
+                raw, size_bytes = stack.enter_context(standard_input(refuse_growth=refuse_growth)), None
             else:
-                raw = stack.enter_context(open_unchanged(local_path(path, InputError), path))
+                file = local_path(path, InputError)
+                raw = stack.enter_context(open_unchanged(file, path, refuse_growth=refuse_growth))
                 status = status_of(raw)
                 size_bytes = None if status is None else status.st_size
             plain = stack.enter_context(_plain(path, raw, identities))

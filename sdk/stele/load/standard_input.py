@@ -45,17 +45,17 @@ class _Interruptible(io.RawIOBase):
 
 
 @contextmanager
-def standard_input() -> Iterator[BinaryIO]:
+def standard_input(*, refuse_growth: bool = False) -> Iterator[BinaryIO]:
     """Yield binary standard input, wrapping a pipe so that Ctrl-C always interrupts a read.
 
-    The wrapper is not used on Windows or outside the main thread.
+    The wrapper is not used on Windows or outside the main thread. `refuse_growth` is for a redirected file.
     """
     try:
         descriptor = sys.stdin.fileno()
     except OSError:  # Replaced by an object in memory.
         descriptor = None
     if descriptor is not None and stat.S_ISREG(os.fstat(descriptor).st_mode):
-        with open_unchanged(descriptor, "standard input") as file:
+        with open_unchanged(descriptor, "standard input", refuse_growth=refuse_growth) as file:
             yield file
         return
     is_main = threading.current_thread() is threading.main_thread()

@@ -285,6 +285,7 @@ class Attachments:
         if_absent: bool = False,
         idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
+        refuse_growth: bool = False,
     ) -> Attachment:
         """Attach a file of up to 1 GiB to a document.
 
@@ -294,8 +295,9 @@ class Attachments:
         The file is committed with a new revision, which has `data`, or else the document's present content.
         It is kept as long as that revision's content. After an interruption, the same call sends only the
         missing chunks; a failed call rewinds an open file to where it was. Raises as `put`, OSError, and
-        Invalid if the file shrinks or is rewritten before the commit. A growing file is stored up to the size
-        that it had when the call began, and a warning is logged.
+        Invalid if the file changes before the commit. Only text may grow, as a log does: it is stored up to
+        the size that it had when the call began, and a warning is logged. `refuse_growth` makes that an
+        error too.
 
             await ledger.attach("patients", "p-4", "scan.pdf")
         """
@@ -309,6 +311,7 @@ class Attachments:
             if_absent=if_absent,
             idempotency_key=idempotency_key,
             progress=progress,
+            refuse_growth=refuse_growth,
         )
         return attached.attachments[0]
 
@@ -324,6 +327,7 @@ class Attachments:
         if_absent: bool = False,
         idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
+        refuse_growth: bool = False,
     ) -> Attached:
         """Attach up to 100 files in one revision, as a write-once table requires. See `attach`."""
         if self._session.signer is not None:
@@ -337,7 +341,10 @@ class Attachments:
         begin_headers = {"Stele-Document": "exists"} if data is None else {}
         writer = self._session if context is None else self._session.with_context(context)
         uploader = Attachments(self._session.with_context(None), self._receipts)
-        async with sources_of(files) as sources, uploader._releasing_space(path) as ids:
+        async with (
+            sources_of(files, refuse_growth=refuse_growth) as sources,
+            uploader._releasing_space(path) as ids,
+        ):
             for attempt in range(1, ATTEMPTS_MAX + 1):
                 ids.clear()
                 uploads = []

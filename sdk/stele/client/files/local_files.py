@@ -5,8 +5,8 @@ An open file is read from its present position. A failed or cancelled call resto
 repeated call with the same stream object reads, until one call succeeds. After a success, the file or stream
 is at the end of the stored part. If a later call finds no further bytes, the client logs a warning.
 
-The client reads a file again before the commit, and refuses it if the stored part has changed or was cut. It
-cannot notice a program that pauses its writing for the whole upload.
+The client reads a file again before the commit, and refuses it if it has changed, unless it is text that has
+only grown. It cannot notice a program that pauses its writing for the whole upload.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Source:
 
 
 @asynccontextmanager
-async def sources_of(files: Sequence[File]) -> AsyncIterator[list[Source]]:
+async def sources_of(files: Sequence[File], *, refuse_growth: bool = False) -> AsyncIterator[list[Source]]:
     """Context manager: open files for upload, and compute their sizes and hashes.
 
     After an exception, each stream is rewound to its initial position. Raises Invalid and OSError.
@@ -89,7 +89,8 @@ async def sources_of(files: Sequence[File]) -> AsyncIterator[list[Source]]:
             for each, (name, _) in zip(files, names, strict=True):
                 if id(each.source) not in opened:
                     stream = await asyncio.to_thread(_stream_of, each.source, stack)
-                    file = opened[id(each.source)] = stack.enter_context(UserFile(stream, name))
+                    file = stack.enter_context(UserFile(stream, name, refuse_growth=refuse_growth))
+                    opened[id(each.source)] = file
                     await asyncio.to_thread(file.measure, FILE_SIZE_BYTES_MAX)
                     if stream is each.source:
                         before_rerun(file.rewind)
