@@ -47,6 +47,7 @@ from chaos.trials.keeping import CONTROL, Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
 from chaos.trials.moves import Moves
+from chaos.trials.nested import Nested
 from chaos.trials.periods import Periods
 from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
@@ -75,6 +76,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Lives,
     Loads,
     Moves,
+    Nested,
     Periods,
     ProvedBalances,
     QldbTransfers,

@@ -26,6 +26,7 @@ from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
 from chaos.trials.moves import Moves
+from chaos.trials.nested import Nested
 from chaos.trials.periods import Periods
 from chaos.trials.proved_balances import ProvedBalances
 from chaos.trials.qldb_transfers import QldbTransfers
@@ -51,6 +52,7 @@ TRIALS: dict[type[Trial], str] = {
     Lives: "",
     Loads: "",
     Moves: "moved_ledger_takes_writes",
+    Nested: "rollback_keeps_writes",
     Periods: "quota_forgotten",
     ProvedBalances: "tree_drops_signs",
     QldbTransfers: "commit_called_a_conflict",

@@ -271,6 +271,13 @@ def transaction_key_dropped() -> None:
     Transaction.draft = without_key  # type: ignore[method-assign, assignment]
 
 
+def rollback_keeps_writes() -> None:
+    """A rollback to a savepoint succeeds without undoing anything."""
+    from node.ledger.transaction import Transaction
+
+    Transaction.roll_back_to = lambda self, number: True  # type: ignore[method-assign]
+
+
 def task_left_over() -> None:
     """Every strong read leaves a task behind that waits for ever."""
     import asyncio
