@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 
 from node import limits
+from node.api.edge import connection as edge_connection
 from node.api.edge.route import NDJSON
 from node.service import query_workers
 from stele.client import BlockingClient, Invalid, Unavailable
@@ -219,6 +220,9 @@ def test_an_idle_process_that_was_killed_is_replaced(node: ServedNode) -> None:
 
 
 def test_a_stream_outlasts_the_timeout_while_it_is_read_until_its_time_is_over(node, monkeypatch):
+    # The node's clock also counts real time, so the limits are far longer than a test may take.
+    monkeypatch.setattr(limits, "QUERY_TIMEOUT_S", 100 * limits.QUERY_TIMEOUT_S)
+    monkeypatch.setattr(edge_connection, "UNREAD_TIMEOUT_S", 100 * edge_connection.UNREAD_TIMEOUT_S)
     monkeypatch.setattr(query_workers, "QUERY_STREAMED_S_MAX", 2 * limits.QUERY_TIMEOUT_S)
     # Large rows, of which the buffers between node and client hold few.
     large = ENDLESS.replace("a.n AS n", f"'{'x' * 5_000}' AS text")
