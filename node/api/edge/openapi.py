@@ -36,6 +36,9 @@ _VALUE_SCHEMA: dict[str, Any] = {
     ],
 }
 
+_FORMATS = {"number": "double", "integer": "int64"}
+"""Without a format, generated clients use 32 bits, and round amounts."""
+
 # Control characters and surrogates.
 _NOT_IN_KEYS = r"\u0000-\u001f\u007f-\u009f\ud800-\udfff"
 
@@ -169,7 +172,7 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
     paths: dict[str, dict[str, Any]] = {}
     for route in routes:
         paths.setdefault(route.path, {})[route.method.lower()] = _operation(route, queries)
-    return {
+    document = {
         "openapi": "3.1.0",
         "info": {
             "title": "Stele",
@@ -194,6 +197,21 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
             },
         },
     }
+    return {name: _with_formats(part) for name, part in document.items()}
+
+
+def _with_formats(value: Any) -> Any:
+    """A copy of a part of the document, in which every numeric schema has a format."""
+    if isinstance(value, list):
+        return [_with_formats(each) for each in value]
+    if not isinstance(value, dict):
+        return value
+    copy = {name: _with_formats(each) for name, each in value.items()}
+    types = value.get("type")
+    for numeric, width in _FORMATS.items():
+        if types == numeric or (isinstance(types, list) and numeric in types):
+            copy.setdefault("format", width)
+    return copy
 
 
 def _published(components: dict[str, Any]) -> dict[str, Any]:

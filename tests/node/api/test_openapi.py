@@ -42,6 +42,18 @@ def test_every_reference_leads_somewhere() -> None:
     walk(DOCUMENT)
 
 
+def test_every_number_has_a_format_of_64_bits() -> None:
+    found = set()
+
+    def note(each: dict[str, Any]) -> dict[str, Any]:
+        types = each["type"] if isinstance(each.get("type"), list) else [each.get("type")]
+        found.update((kind, each.get("format")) for kind in types if kind in ("number", "integer"))
+        return each
+
+    json.loads(json.dumps(DOCUMENT), object_hook=note)
+    assert found == {("number", "double"), ("integer", "int64")}
+
+
 def test_proofs_are_described_as_the_verifier_reads_them() -> None:
     schemas = DOCUMENT["components"]["schemas"]
     assert "erasure" in schemas["ShownRevision"]["properties"]
