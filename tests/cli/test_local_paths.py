@@ -18,6 +18,7 @@ from stele.cli.argument_checks import check_values
 from stele.cli.main import build_app
 from stele.cli.offline.main import main as verify_offline
 from stele.client import BlockingClient, CheckpointFile, FolderUnusable, Invalid
+from stele.client.transport.local import endpoint_of
 from stele.common.errors import InputError, UsageError
 from stele.common.local_paths import local_path
 from stele.common.place import Place
@@ -237,6 +238,18 @@ def test_an_existing_folder_opens_with_a_warning(here, alone, client_log, caplog
         assert str(here / "s3:/bucket/books") in caplog.text
         assert "120" in alone("document", "get", "books", "fees", "k", "--local", "s3://bucket/books").out
         books.close(wait=True)
+
+
+@pytest.mark.parametrize(
+    ("name", "is_address"),
+    [
+        *((each, True) for each in ("localhost:7400", "10.0.0.1:80/", "[::1]:7400", "a.b:7400, c:7400")),
+        *((each, False) for each in ("run-12:30", "2027-01-04T12:30:59", "./localhost:7400", "a:7400/b")),
+    ],
+)
+def test_a_ledgers_folder_that_is_named_like_an_address_gets_a_warning(here, name, is_address, client_log):
+    assert endpoint_of(name) == (here / name).as_uri()
+    assert len(client_log()) == is_address
 
 
 def test_a_dot_makes_any_name_local(stele, ledger, here, caplog):

@@ -18,6 +18,11 @@ _URL = re.compile(r"\s*([A-Za-z][\w+.-]+:(?:[A-Za-z][\w+.-]*:)*)[/\\]")
 
 _SCHEME = re.compile(r"(?i)\s*(s3a?|gs|az|azure|adl|abfss?|https?|file):")
 
+_ADDRESS = r"\s*(?:[\w.-]+|\[[\dA-Fa-f:.]+\]):(?:[6-9]\d|\d{3,5})/?\s*"
+"""A host and a port. Two digits below 60 are the end of a time of day, as in `run-12:30`."""
+
+_ADDRESSES = re.compile(f"{_ADDRESS}(?:,{_ADDRESS})*")
+
 BACKUP_SCHEMES = ("s3:", "gs:", "az:", "http:", "https:")
 
 Refusal = Callable[[str], Exception]
@@ -38,6 +43,11 @@ def local_path(
         return _existing(text, error(refusal))
     # Path would drop the ./ of ./s3:/bucket.
     return os.path.abspath(text) if _URL.match(str(PurePath(text))) else text
+
+
+def ledger_folder(path: str, error: Refusal, advice: str) -> str:
+    """As `local_path`. A name that a client would take for its endpoints gets a warning in the log."""
+    return _warned_of(path) if _ADDRESSES.fullmatch(path) else local_path(path, error, advice)
 
 
 def path_unless_url(

@@ -14,7 +14,7 @@ from aiohttp.client_proto import ResponseHandler
 
 from stele.client.errors import FolderUnusable
 from stele.client.limits import CONNECTIONS_MAX
-from stele.common.local_paths import local_path
+from stele.common.local_paths import ledger_folder
 from stele.common.sockets import OutgoingSocket
 from stele.common.system import IS_UNIX, needs_unix
 
@@ -30,7 +30,7 @@ def endpoint_of(folder: str | os.PathLike[str]) -> str:
         "give the path of the ledger's folder. For a cluster's address or a file:// URL, use "
         "stele.client.BlockingClient(url).ledger(name)"
     )
-    path = local_path(os.path.expanduser(folder), FolderUnusable, advice)
+    path = ledger_folder(os.fsdecode(os.path.expanduser(folder)), FolderUnusable, advice)
     return Path(os.path.realpath(path)).as_uri()
 
 
