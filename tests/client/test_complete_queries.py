@@ -14,6 +14,7 @@ from stele.client import (
     BlockingClient,
     Client,
     Invalid,
+    NotProvable,
     SteleError,
     TrustPolicy,
     Unavailable,
@@ -23,6 +24,7 @@ from stele.client.proofs.index_ranges import IndexProofs, ProvedRanges
 from stele.client.queries.complete import answering
 from stele.client.transport.http import Transport
 from stele.verify.approvals import RequiredSigners
+from tests.background_work import until_built
 from tests.client.conftest import url_of
 from tests.client.postings import VALUES, load, postings, refusal
 from tests.client.test_signed_writes import EVE
@@ -191,6 +193,27 @@ def test_results_say_whether_they_are_complete(books):
         "FROM big LIMIT -1",
     ):
         assert outcome(books, f"SELECT COUNT(*) {wrong}", (), complete=True) is Invalid
+
+
+@pytest.mark.parametrize("indexed", [None, "id", "n"])
+def test_a_read_by_primary_key_is_complete(books, indexed):
+    table = f"keyed_{indexed}"
+    books.query(f"CREATE TABLE {table} (id INT PRIMARY KEY, n INT)")
+    if indexed:
+        books.query(f"CREATE PROVABLE INDEX ON {table} ({indexed})")
+        until_built(books, table)
+    books.query(f"INSERT INTO {table} << {{'id': 7, 'n': 8}}, {{'id': 8, 'n': 7}} >>")
+    for condition, expected in (("id = 7", [8]), ("id = 9", []), ("id IN (7, 8, 9)", [7, 8])):
+        statement = f"SELECT VALUE n FROM {table} WHERE {condition} ORDER BY n"
+        rows = books.query(statement, complete=True)
+        assert (rows, rows.complete) == (expected, True)
+        assert list(books.rows(statement, complete=True)) == expected
+        with pytest.raises(NotProvable) as no_receipt:
+            books.query_receipt(statement)
+        assert no_receipt.value.missing_index is None  # An index would not help.
+    for condition in ("id > 7", "id = 7 OR n = 7"):
+        refused = refusal(books, f"SELECT n FROM {table} WHERE {condition}")
+        assert (refused and refused.code) == (None if indexed else "index-missing")
 
 
 def test_a_repeated_sum_is_one_request_without_rows(books, proved, monkeypatch):

@@ -42,7 +42,8 @@ async def current_rows(text: str, answering: Answering, by_documents: ByDocument
         if not outline_of(text).is_by_keys:
             return await answering.rows(may_scan=complete)
     except (NotProvable, Unsettled, NodeReadsLess, QueryError) as error:
-        if complete or answering.has_emitted:
+        # The text does not show a primary key, so the documents' own proofs may still be complete.
+        if answering.has_emitted or (complete and not isinstance(error, NotProvable)):
             raise _for_caller(error) from None
         refusal = error  # A node also reports a wrong statement, with a problem document.
     try:
