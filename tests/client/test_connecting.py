@@ -7,6 +7,7 @@ import gc
 import os
 import socket
 import ssl
+import subprocess
 import threading
 from pathlib import Path
 
@@ -16,8 +17,11 @@ import pytest
 from consensus.wire.listening import ignore_new_connections
 from node import certificates
 from node.certificates import credential_files
-from stele.client.transport import connections
+from stele.client import Client
+from stele.client.transport import connections, retry, route
 from stele.client.transport.connections import Connections
+from tests.forks import stele_command
+from tests.ports import free_port
 from tests.resets import run_with_resets
 
 NODE = "n0"
@@ -95,3 +99,39 @@ async def test_the_time_limit_of_a_reset_connection_spares_the_socket_that_reuse
             os.dup2(listener.fileno(), opened.fileno())
             await asyncio.sleep(0.01)  # Timers run in the order of their deadlines.
         socket.create_connection(listener.getsockname()).close()
+
+
+async def first_row(ledger):
+    return await anext(ledger.rows("SELECT 1"))
+
+
+@pytest.mark.parametrize("call", [lambda ledger: ledger.put("t", "k", {}), first_row], ids=["put", "stream"])
+async def test_refusing_endpoints_are_named_once_while_calls_go_on(call, monkeypatch, caplog):
+    monkeypatch.setattr(route, "OUTAGE_QUIET_S", 0)
+    urls, waits, retried = [f"http://127.0.0.1:{free_port()}" for _ in range(2)], [], asyncio.Event()
+
+    def wait_s(*_):
+        waits.append(0)
+        if len(waits) == 5:
+            retried.set()
+        return 0
+
+    monkeypatch.setattr(retry, "wait_s", wait_s)
+    async with Client(urls) as client:
+        calling = asyncio.create_task(call(client.ledger("books")))
+        await retried.wait()
+        assert calling.cancel()
+        await asyncio.wait([calling])
+    [warning] = [each.getMessage() for each in caplog.records if each.name == "stele.client"]
+    assert all(url in warning for url in urls)
+
+
+@pytest.mark.system
+def test_a_command_prints_that_its_endpoint_refuses():
+    url = f"http://127.0.0.1:{free_port()}"
+    command = [*stele_command(), "ledger", "list", "--endpoints", url, "--timeout-s", "3600"]
+    with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            assert url in process.stderr.readline()
+        finally:
+            process.kill()

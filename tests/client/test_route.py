@@ -6,7 +6,7 @@ import pytest
 
 from stele.client import ClusterStatus, Invalid
 from stele.client.limits import ENDPOINT_DOWN_S
-from stele.client.transport.route import Route, parse_endpoint
+from stele.client.transport.route import OUTAGE_QUIET_S, Route, parse_endpoint
 from stele.wire.cluster import MemberStatus
 
 A, B, C = "http://a:1", "http://b:1", "http://c:1"
@@ -89,3 +89,12 @@ def test_what_is_no_endpoint_is_refused(text: str) -> None:
         parse_endpoint(text)
     with pytest.raises(Invalid):
         Route([])
+
+
+def test_each_lasting_outage_gets_one_warning() -> None:
+    route = Route([A, B])
+    for began, lasts in ((0, 0.9), (10, 5), (20, 5)):
+        moments = (0, 0.9, 1, 5)
+        warned = [at for at in moments if at <= lasts and route.all_failed((began + at) * OUTAGE_QUIET_S)]
+        assert warned == ([1] if lasts > 1 else [])
+        route.answered(B, None)

@@ -7,6 +7,7 @@ after a connection failure, and again with exponential backoff after a temporary
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import ssl
 import time
@@ -44,7 +45,7 @@ from stele.client.transport.outcome import NodeHeaders, TunnelRefused, in_doubt,
 from stele.client.transport.proxies import reason_of
 from stele.client.transport.request_limit import Window
 from stele.client.transport.response import Answer, read_body
-from stele.client.transport.route import Route
+from stele.client.transport.route import Route, without_password
 from stele.client.transport.write_order import DocumentName, Turn, WriteOrder
 from stele.common.copies import CopyWarnings
 from stele.wire.cluster import ClusterStatus
@@ -55,6 +56,8 @@ from stele.wire.query_time import LONGEST, TIMEOUT, TIMEOUT_S_MAX, extra_wait_s
 if TYPE_CHECKING:
     from stele.client.transport.conversion_wait import ConversionWait
     from stele.local.user import FolderUser
+
+_logger = logging.getLogger("stele.client")
 
 LEDGER_ID = "Stele-Ledger-Id"
 """The header with the id of the ledger that answered: names of deleted ledgers can be reused."""
@@ -644,9 +647,21 @@ class Transport:
                     continue
                 raise
             return response
+        if refusal is not None and request.repeat and retry.passes(refusal):
+            self._note_outage()
         if refusal is not None and tls_failure is not None:
             raise refusal from tls_failure
         raise refusal or tls_failure or ServerFailed("there is no endpoint to ask")
+
+    def _note_outage(self) -> None:
+        """Warn once if no endpoint has been reached for a while. A wrong port would look like a hang."""
+        now_s = time.monotonic()
+        if self.route.all_failed(now_s):
+            _logger.warning(
+                "warning: no node can be reached at %s; a call keeps trying until its deadline of %g s",
+                ", ".join(map(without_password, self.route.order(now_s))),
+                self.timeout_s,
+            )
 
     async def _send(
         self, url: str, request: Request, body: AsyncIterator[bytes] | None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Sequence
 from urllib.parse import urlsplit
@@ -9,6 +10,9 @@ from urllib.parse import urlsplit
 from stele.client.errors import Invalid
 from stele.client.limits import CLUSTER_REFRESH_S_MIN, ENDPOINT_DOWN_S, ENDPOINTS_MAX
 from stele.wire.cluster import ClusterStatus
+
+OUTAGE_QUIET_S = 2.0
+"""How long all endpoints may refuse connections without a warning, as while a node restarts."""
 
 _FOLDERS_NODE = "http://localhost"
 """The URL of requests on the socket of a local ledger."""
@@ -70,6 +74,8 @@ class Route:
         self._down_until_s: dict[str, float] = {}
         self._refresh_wanted = False
         self._refreshed_s: float | None = None
+        self._warning_due_s: float | None = None
+        """None while some endpoint answers, and infinite after the warning of an outage."""
 
     def order(self, now_s: float, *, leader_last: bool = False) -> list[str]:
         """All endpoints, best first.
@@ -94,6 +100,7 @@ class Route:
         `node_id` is the node that did the work (X-Stele-Node), if stated.
         """
         self._last_good = url
+        self._warning_due_s = None
         self._down_until_s.pop(url, None)
         if node_id is None or node_id in self._standby_ids:
             return
@@ -119,6 +126,15 @@ class Route:
             self._refresh_wanted = True
         if self._last_good == url:
             self._last_good = None
+
+    def all_failed(self, now_s: float) -> bool:
+        """Record that no endpoint was reached. Returns whether to warn, which is true once in an outage."""
+        if self._warning_due_s is None:
+            self._warning_due_s = now_s + OUTAGE_QUIET_S
+        if now_s < self._warning_due_s:
+            return False
+        self._warning_due_s = math.inf
+        return True
 
     def refresh_due(self, now_s: float) -> bool:
         """Whether to fetch GET /v1/cluster, because an endpoint or the leader is unknown."""
