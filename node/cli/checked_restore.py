@@ -30,10 +30,12 @@ from stele.verify.errors import VerificationError
 from stele.verify.key_history import KeyStatement, note_in
 from stele.verify.limits import POLICY_SIZE_BYTES_MAX
 from stele.verify.policy import TrustPolicy
-from storage import limits
+from storage import keys, limits
 from storage.check import fsck
 from storage.check.findings import STORE_FORMAT_PLACE, FsckReport, Progress
 from storage.database import directory
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
 from storage.errors import DiskSpaceShort, FormatUnknown, NotAStore, StorageError, StorageFailed
 from storage.store import Store
 from storage.versions.format_upgrade import upgrade_closed
@@ -96,6 +98,18 @@ def read_policies(paths: Sequence[Path]) -> list[TrustPolicy]:
     return policies
 
 
+def _forget_scans(database: Path) -> None:
+    """Delete the saved results of scans, which only the same scans could check. The node repeats them.
+
+    Forged results would spoil the order of query results, or keep contents from expiring.
+    """
+    with closing(Engine(database)) as engine:
+        batch = engine.batch()
+        batch.delete_range(*under(keys.LEARNED))
+        batch.delete(keys.EXPIRY_CURSORS)
+        engine.write(batch, sync=True)
+
+
 @dataclass
 class CheckedRestore:
     """One restore into the empty `folder`, whose results go into `report`.
@@ -121,6 +135,8 @@ class CheckedRestore:
                 raise NotAStore("the backup has no database")
             note_unstarted(self.folder)
             upgrade_closed(self.folder / directory.STORE)
+            if self.is_kept:
+                _forget_scans(self.folder / directory.STORE)
             signers = self._replay()
             self.report.data = data = fsck.check(self.folder, self.show, fault_of_log)
             if any(each.where == STORE_FORMAT_PLACE for each in data.findings):

@@ -55,6 +55,8 @@ def fsck(
                     "repair`. Otherwise `steled recover --rebuild-log` saves the journal "
                     "(docs/runbooks/damage.md)\n"
                 )
+            elif report.findings and all(finding.is_of_settings for finding in report.findings):
+                sys.stderr.write(f"only settings of ledgers are wrong. {repairing.SETTINGS_ADVICE}\n")
     except (FormatUnknown, NotAStore, OwnedByOther, StoreInUse, OSError) as error:
         return fail(str(error), EXIT_USAGE)
     return code

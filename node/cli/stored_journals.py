@@ -98,6 +98,9 @@ class StoredJournals:
             raise
         except (VerificationError, UnicodeDecodeError) as error:
             return LedgerCheck(ledger=info.name, result="failed", unsigned_blocks=info.size, note=str(error))
+        if info.importing and signed is not None:
+            # No retention or hold keeps such a ledger from being deleted, and no signature covers this mark.
+            signed, refusal = None, "it is marked as an unfinished import, although it has been signed"
         if signed is None:
             return self._without_signature(info, refusal)
         note = None

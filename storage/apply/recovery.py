@@ -47,7 +47,12 @@ def load_ledgers(disk: Disk, cache: NodeCache) -> dict[str, LedgerState]:
 
 def load_without_maps(disk: Disk) -> dict[str, LedgerState]:
     """Load every ledger with an empty state map, which the caller computes. Raises InvariantBroken."""
-    return _for_each_ledger(disk, lambda name, row: _load(disk, name, row, None))
+    return _for_each_ledger(disk, lambda name, row: load_without_map(disk, name, row))
+
+
+def load_without_map(disk: Disk, name: str, row: rows.LedgerRow) -> LedgerState:
+    """Load one ledger with an empty state map. Raises InvariantBroken and msgspec.MsgspecError."""
+    return _load(disk, name, row, None)
 
 
 def load_journals(disk: Disk) -> dict[str, tuple[int, JournalTree]]:

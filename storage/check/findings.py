@@ -38,6 +38,9 @@ RAFT_LOG_PLACE = "Raft log"
 SYNC_MARK_PLACE = "sync mark"
 """The `Finding.where` label for a store that has lost synced writes."""
 
+SETTINGS_PLACE = "settings"
+"""The end of `Finding.where` for values that are readable, but that no command can have given a ledger."""
+
 
 class Finding(NamedTuple):
     """One thing that is wrong: `where` names the ledger and the row, `what` says what and at which byte."""
@@ -48,6 +51,11 @@ class Finding(NamedTuple):
     @property
     def is_in_ledger(self) -> bool:
         return self.where.startswith("ledger ")
+
+    @property
+    def is_of_settings(self) -> bool:
+        """Whether this may come from a forged backup that was restored, and so be on every node."""
+        return self.is_in_ledger and self.where.endswith(f"' {SETTINGS_PLACE}")
 
 
 @dataclass

@@ -3,7 +3,8 @@
 The journal is the source of truth. Its blocks must form a hash chain and their leaves must hash to the
 headers' roots, every seal's state root must be that of the revisions before it; every other row
 (revisions, current documents, indexes and their trees, tiles, the state map's rows, transaction ids, first
-answers, the journal's end) must be what the journal says. fsck opens the database read-only.
+answers, the journal's end, the ledger's retention) must be what the journal says.
+docs/concepts/threat-model.md lists the values that no journal proves. fsck opens the database read-only.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from storage.check.fsck_journal import JournalCheck, check_journal
 from storage.check.fsck_records import check_records, stored_uses
 from storage.check.fsck_revisions import check_revisions
 from storage.check.fsck_scratch import scratch_rows
+from storage.check.fsck_settings import check_settings
 from storage.check.fsck_sorted import SortedRevisions
 from storage.check.fsck_state import ReplayedState
 from storage.database import directory
@@ -185,6 +187,7 @@ def _check_ledger(
     engine: Engine, report: FsckReport, progress: Progress, name: str, row: rows.LedgerRow
 ) -> None:
     expected = sum(each.revisions for each in stored_uses(engine, keys.of_ledger(b"U", row.number)))
+    earlier_findings = report.findings_total
     try:
         stored = engine.walk(*under(keys.of_ledger(b"D", row.number)))
         with (
@@ -197,6 +200,8 @@ def _check_ledger(
             blocks = JournalCheck(engine, report, name, row, state, scratch)
             blocks.sorted_revisions = revisions
             check_ledger(blocks, progress)
+        if report.findings_total == earlier_findings:
+            check_settings(engine, report, progress, name, row)
     except StorageFailed as error:
         report.add(f"ledger {name!r}", str(error))
     except OSError as error:
@@ -206,7 +211,7 @@ def _check_ledger(
 
 
 def check_ledger(blocks: JournalCheck, progress: Progress) -> None:
-    """Run all passes over a whole ledger. Raises StorageFailed."""
+    """Run all passes but that of fsck_settings.py over a whole ledger. Raises StorageFailed."""
     engine, report, name, row = blocks.engine, blocks.report, blocks.name, blocks.row
     journal = check_journal(blocks, progress)
     check_revisions(blocks, progress)

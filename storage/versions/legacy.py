@@ -66,7 +66,6 @@ class Legacy:
         self.imports_missing_contents = version < STRICT_VERSION
         self.reuses_ledger_ids = version < STRICT_VERSION
         self.writes_before_unique_rebuild = version < STRICT_VERSION
-        self.correction_may_shorten_retention = version < STRICT_VERSION
         self.expires_by_newest_revision = version < OWN_AGE_VERSION
         self.keeps_unfinished_copies = version < OWN_AGE_VERSION
         self.reuses_transaction_ids = version < UNIQUE_ID_VERSION

@@ -16,7 +16,7 @@ from storage import keys, rows
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.check.fsck import check_ledger, check_store
 from storage.check.fsck_indexes import check_indexes
-from storage.check.fsck_journal import CheckedJournal, JournalCheck, check_genesis
+from storage.check.fsck_journal import CheckedJournal, JournalCheck
 from storage.check.fsck_records import check_sent_records
 from storage.check.fsck_scratch import ScratchRows, scratch_rows
 from storage.check.fsck_state import ReplayedMap
@@ -77,7 +77,6 @@ def check_continued(
         journal = JournalCheck(received, report, name, found.row, state, scratch)
         journal.continue_after(known, own)
         journal.check_to_end(progress)
-        check_genesis(report, name, found.row, received)
         check_sent_records(received, report, name, found.number, known, disk)
         journal.erasures.check_rows(received, report, name, own.size)
         missing = journal.erasures.count_unaccounted()

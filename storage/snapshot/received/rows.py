@@ -10,7 +10,7 @@ from storage.check.fsck_trees import DAMAGE
 from storage.database import directory
 from storage.database.disk import differences
 from storage.database.engine import Engine
-from storage.errors import DiskSpaceShort, RulesViolated
+from storage.errors import DiskSpaceShort, RulesViolated, SnapshotFault
 
 _BATCH_SIZE_BYTES = 4 << 20
 
@@ -18,12 +18,16 @@ _BATCH_SIZE_BYTES = 4 << 20
 class Refusal(FsckReport):
     """An fsck report that rejects the received snapshot at the first finding, by raising."""
 
+    def __init__(self, code: SnapshotFault = "rows") -> None:
+        super().__init__()
+        self._code = code
+
     def add(self, where: str, what: str) -> None:
-        raise unfounded(where, what)
+        raise unfounded(where, what, self._code)
 
 
-def unfounded(where: str, what: str) -> RulesViolated:
-    return RulesViolated("rows", f"the leader's snapshot does not follow from the journal: {where}: {what}")
+def unfounded(where: str, what: str, code: SnapshotFault = "rows") -> RulesViolated:
+    return RulesViolated(code, f"the leader's snapshot does not follow from the journal: {where}: {what}")
 
 
 @contextmanager

@@ -24,36 +24,38 @@ from stele.format.names import (
     table_number,
 )
 from stele.format.signed_write import signers_of
-from stele.rules.changes import differences
 from stele.rules.erasure import END_OF_TIME_US, Protection
 from stele.rules.errors import ApprovalsMissing, RuleBroken
 from stele.rules.system import check_context_free, check_file_ended
-from stele.rules.table import Table, TableEntry
-from storage import keys, limits, rows
+from stele.rules.table import Table
+from storage import keys, rows
 from storage.apply.system_facts import StoredFacts
 from storage.apply.transition import Transition
-from storage.apply.well_formed import malformed
-from storage.approval_requests import decode_request
 from storage.attachments import files_table
 from storage.check.findings import Progress
-from storage.check.fsck_journal import CheckedJournal
-from storage.commands import RequestApprovalOnce
+from storage.check.fsck_journal import CheckedJournal, check_genesis
+from storage.check.fsck_settings import (
+    catalogue_entries,
+    check_keep_days,
+    check_replay,
+    check_retention,
+    check_writable,
+)
 from storage.database.engine import Engine
 from storage.erasure.holds import opened_holds
-from storage.erasure.retention import deletable_at_us, ledger_kept_until_us, writes_contents
+from storage.erasure.retention import deletable_at_us
 from storage.errors import BlockBackdated, RulesViolated, SnapshotFault
-from storage.journal.blocks import decode_leaf
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
     CATALOGUE_TABLE,
     LedgerState,
     decode_entry,
     stored_block,
-    stored_blocks,
 )
 from storage.snapshot.received.indexes import check_index_roots
 from storage.snapshot.received.journal import check_continued, check_shared_rows, check_whole
 from storage.snapshot.received.revisions import check_missed_revisions
+from storage.snapshot.received.rows import Refusal
 from storage.snapshot.received.signatures import check_signatures
 from storage.snapshot.received.tables import check_table_numbers, check_tables
 from storage.store import Store
@@ -124,25 +126,8 @@ def _check_well_formed(received: Engine, found: LedgerState) -> None:
             check_table_name(name)
     except InvalidName as error:
         raise _lacking("identity", f"a valid name ({error})", found) from error
-    if parse_header(stored_block(received, found.number, 0).header).name != found.name:
-        raise _lacking("identity", "a first block with its name", found)
-    if max(found.last_at, found.closed_at) > limits.KEPT_UNTIL_US_MAX:
-        raise _lacking("unwritable", "a time at which another block can follow", found)
-    if found.name in OWN_LEDGERS and not _is_plain(found):
-        raise _lacking("unwritable", "tables that the cluster can write to", found)
-    prefix = keys.of_ledger(b"A", found.number)
-    for key, row in received.scan(prefix, keys.end_of(prefix)):
-        request = decode_request(row)
-        refused = malformed(RequestApprovalOnce(found.name, request.wanted, request.expires_at))
-        if refused is not None or key != keys.approval_request(found.number, request.id):
-            raise _lacking("unwritable", f"a valid request {request.id.hex()}", found)
-
-
-def _is_plain(state: LedgerState) -> bool:
-    """Whether no setting, rule or index of a ledger can refuse a write or erase a content."""
-    return not (state.phase != "live" or state.row.quota_size_bytes or state.row.move) and all(
-        not differences(TableEntry(each.name, "active"), each.entry) for each in state.tables.values()
-    )
+    check_genesis(Refusal("identity"), found.name, found.row, received)
+    check_writable(received, Refusal("unwritable"), found)
 
 
 def _check_ledger(
@@ -162,7 +147,7 @@ def _check_ledger(
     # This node could not confirm the keys in an erased statement, which the leader still shows to clients.
     if found.name in OWN_LEDGERS and next(_new_erasures(received, own, found), None) is not None:
         raise _lacking("contents", "contents that no command can erase", found)
-    has_rules = any(each.is_protected for each in _catalogue_entries(received, found))
+    has_rules = any(each.is_protected for each in catalogue_entries(received, found))
     has_rules |= own is not None and own.has_rules
     # Blocks from another cluster have other times, and have passed other checks.
     is_foreign = own is None and (found.row.copy_id is not None or found.phase != "live")
@@ -174,7 +159,7 @@ def _check_ledger(
     if not store.machine.ledgers:
         # A new node has nothing to protect, and trusts the sender's rows. It reads none of the past.
         check_index_roots(received, found, progress)
-        _check_keep_days(received, found, 0)
+        check_keep_days(received, Refusal("retention"), found)
         return
     # Also without rules: only the journal shows that the rows hide none.
     if own is None:
@@ -182,13 +167,13 @@ def _check_ledger(
     else:
         missing = check_continued(store.engine, own, continued[own.name], received, found, progress)
     _count_missing(store, received, found, missing)
-    # A replay obeys no rules and awaits no erasures, so the next snapshot is not checked for them.
-    if found.phase == "replaying" and (missing or found.row.awaited or has_rules):
-        raise _lacking("import", "the origin of the import", found)
+    check_replay(received, Refusal("import"), found)
     # A ledger that was live here has since taken only commands, under this node's version or a later one.
     legacy = legacy_of_missed(_required_version(received), 0 if own is None else store.required_version)
     check_missed_revisions(received, own, found, legacy, progress)
-    _check_ledger_retention(store, received, own, found, is_foreign=is_foreign)
+    # An import may have begun under an earlier version.
+    is_recent = not store.legacy.correction_prolongs_days and not is_foreign
+    check_retention(received, Refusal("retention"), progress, own, found, records_corrections=is_recent)
     if not store.legacy.has_unmarked_requests and not is_foreign:
         check_signatures(received, own, found, store.required_version)
     if (has_rules or files_table(found)) and not is_foreign:
@@ -243,63 +228,6 @@ def _check_same_ledger(own: LedgerState, found: LedgerState) -> None:
 
 def _lacking(code: SnapshotFault, what: str, ledger: LedgerState) -> RulesViolated:
     return RulesViolated(code, f"the leader's snapshot lacks {what}, of ledger {ledger.name!r}")
-
-
-def _catalogue_entries(received: Engine, found: LedgerState) -> Iterator[TableEntry]:
-    """Yield every stored version of every table's definition, including superseded and orphaned versions."""
-    prefix = keys.revisions_of_table(found.number, CATALOGUE_NUMBER)
-    for _, row in received.scan(prefix, keys.end_of(prefix)):
-        yield decode_entry(rows.decode_revision(row).payload)
-
-
-def _check_ledger_retention(
-    store: Store, received: Engine, own: LedgerState | None, found: LedgerState, *, is_foreign: bool
-) -> None:
-    """Check that the snapshot's ledger cannot be deleted sooner than the retentions in its journal allow."""
-    row = msgspec.structs.replace(found.row, keep_days=0, corrected_from=0) if own is None else own.row
-    last_at, since_seq = (0, 0) if own is None else (own.last_at, own.size)
-    kept_us, corrected_from = ledger_kept_until_us(row, last_at), row.corrected_from
-    if any(seq >= since_seq for seq, _ in found.corrections):
-        for seq, block in stored_blocks(received, found.number, since_seq, found.size):
-            header = parse_header(block.header)
-            if header.kind == "correction":
-                kept_us = max(kept_us, ledger_kept_until_us(row, last_at))
-                # An import may have begun under an earlier version.
-                if not store.legacy.correction_prolongs_days and not is_foreign:
-                    corrected_from = max(corrected_from, last_at)
-            for leaf in map(decode_leaf, block.leaves):
-                if table_number(leaf.table) == CATALOGUE_NUMBER:
-                    days = decode_entry(_change(received, found, leaf.key, seq).payload).keep_days
-                    row = msgspec.structs.replace(row, keep_days=max(row.keep_days, days))
-            last_at = header.at_us
-    _check_keep_days(received, found, row.keep_days)
-    is_shortened = not store.legacy.correction_may_shorten_retention and (
-        ledger_kept_until_us(found.row, found.last_at) < kept_us
-    )
-    if is_shortened:
-        raise _lacking("retention", f"the retention of {found.row.keep_days} days", found)
-    if found.row.corrected_from < corrected_from:
-        raise _lacking("retention", "the time before a correction, from which a retention counts", found)
-    missed = (stored_block(received, found.number, seq) for seq in reversed(range(since_seq, found.size)))
-    written = (each.commit().at for each in missed if writes_contents(found, each))
-    if found.written_at != next(written, 0 if own is None else own.written_at):
-        raise _lacking("retention", "the time of the latest write, from which a retention counts", found)
-
-
-def _check_keep_days(received: Engine, found: LedgerState, known_days: int) -> None:
-    """Check that a ledger is kept for `known_days`, and for the longest retention that a table has had."""
-    keep_days = max([known_days, *(each.keep_days for each in _catalogue_entries(received, found))])
-    if found.row.keep_days < keep_days:
-        raise _lacking("retention", f"the retention of {keep_days} days", found)
-
-
-def _change(received: Engine, found: LedgerState, name: str, seq: int) -> rows.RevisionRow:
-    """Read the catalogue revision of table `name` in block `seq`. Such a block has only that revision."""
-    stem = keys.revisions_of_table(found.number, CATALOGUE_NUMBER) + name.encode() + b"\0"
-    row = received.get(stem + keys.revision_suffix(seq, 0))
-    if row is None:
-        raise _lacking("table-change", f"a change of table {name!r}", found)
-    return rows.decode_revision(row)
 
 
 def _check_deletable(store: Store, own: LedgerState, legacy: Legacy) -> None:
