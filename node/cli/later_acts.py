@@ -84,7 +84,11 @@ class LaterActs:
                 try:
                     records = future.result().body(self._identities).records[max(0, index - name.after) :]
                 except (BackupInvalid, IdentityNeeded) as error:
-                    if isinstance(error, IdentityNeeded) and name.at_us <= self._until_us:
+                    if (
+                        isinstance(error, IdentityNeeded)
+                        and not self._identities
+                        and name.at_us <= self._until_us
+                    ):
                         raise
                     self._emit(f"unknown: acts up to {format_time(name.at_us)}, because {error}")
                     records = []

@@ -11,9 +11,10 @@ from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.archive_segments import journal_ends
 from stele.backup.archive import Archive, Segment
 from stele.backup.chains import Source, needed_by
+from stele.backup.recipients import readable_warning
 from stele.backup.repository import BackupArchived, BackupInvalid
 from stele.backup.segment import Body, Head, digest
-from stele.encryption import Identities
+from stele.encryption import Identities, IdentityNeeded
 from stele.format.times import format_time
 from storage.check.findings import Progress
 from storage.commands import decode_group
@@ -51,6 +52,9 @@ class Replay:
         self._end = digest(log.records(log.last_index, count_max=1, size_bytes_max=0)[0])
         self._unsynced_size_bytes = 0
         self._is_base_proved = False
+        self._readable_segments = 0
+        self._locked: Segment | None = None
+        """The newest segment that no identity opens. Another archiver may have stored its entries too."""
         self.complete_us = 0
         """The data has every write that was acknowledged before this time."""
         self.signers: dict[bytes, str] = {}
@@ -60,6 +64,12 @@ class Replay:
     def entries(self) -> int:
         return self._log.last_index - self._first_index
 
+    @property
+    def warnings(self) -> list[str]:
+        if not (self._readable_segments and self._source.backup.recipients):
+            return []
+        return [readable_warning(self._source.base.link.chain, self._readable_segments)]
+
     def run(self, show: Progress) -> None:
         """Raises BackupInvalid, RepositoryFailed, EncryptionError, StorageError and LogCorrupt."""
         try:
@@ -67,7 +77,7 @@ class Replay:
         except BackupArchived:
             raise
         except BackupInvalid as error:
-            raise BackupInvalid(f"{error}. {self._way_out()}") from error
+            raise BackupInvalid(f"{error}. Put back the original files. {self._way_out()}") from error
         self._sync()
 
     def _run(self, show: Progress) -> None:
@@ -76,13 +86,22 @@ class Replay:
         with closing(self._archive.fetched(needed_by(self._archive, source.base))) as fetched:
             for name, future in fetched:
                 if name.after > self._log.last_index:
+                    self._check_none_locked()
                     missing = f"{self._log.last_index + 1} to {name.after}"
                     raise BackupInvalid(f"the entries {missing} are missing before {name.path}")
-                is_whole = self._apply(future.result())
+                segment = future.result()
+                try:
+                    body = segment.body(self._identities)
+                except IdentityNeeded:
+                    self._locked = segment
+                    continue
+                is_whole = self._apply(segment, body)
                 show("replaying: entries", self.entries, max(self.entries, last_index - self._first_index))
                 if until_us is not None and (not is_whole or self.complete_us >= until_us):
                     self.complete_us = until_us
                     break
+            else:
+                self._check_none_locked()
         # The listing that chose the base is the evidence that the archive went this far.
         expected_us = until_us or (source.end.at_us if source.end else 0)
         if self.complete_us < expected_us:
@@ -90,18 +109,30 @@ class Replay:
         if not self._is_base_proved:
             raise BackupInvalid(f"the segment that has the roots of the base {source.backup.id} is missing")
 
+    def _check_none_locked(self) -> None:
+        """Raise IdentityNeeded if the replay lacks what a segment has that no identity opens."""
+        if self._locked is None:
+            return
+        head = self._locked.head
+        if head.last > self._log.last_index or head.at_us > self.complete_us or not self._is_base_proved:
+            raise IdentityNeeded(
+                f"no given identity opens {self._locked.path}, because its archiver had other recipients "
+                "than the base. Give --identity once for each secret key, also for those that were replaced. "
+                f"{self._way_out()}"
+            )
+
     def _way_out(self) -> str:
         if self._is_base_proved:
-            time = format_time(self.complete_us)
-            return f"Put back the original files. To restore without the later writes, add --until {time}"
+            return f"To restore without the later writes, add --until {format_time(self.complete_us)}"
         return (
-            "Put back the original files, or choose another base with --backup. To restore only the base, "
-            f"give the place {self._archive.bases.place}"
+            "Or choose another base with --backup. To restore only the base, give the place "
+            f"{self._archive.bases.place}"
         )
 
-    def _apply(self, segment: Segment) -> bool:
+    def _apply(self, segment: Segment, body: Body) -> bool:
         """Apply a segment's new entries, and keep its checkpoints. False if `until_us` lies within it."""
-        head, body = segment.head, segment.body(self._identities)
+        head = segment.head
+        self._readable_segments += not segment.is_encrypted
         if any(each.public_key == head.log_key for each in self._keys.history().former_logs):
             raise BackupInvalid(f"{segment.path} is signed with a log key that had been replaced")
         self.signers.setdefault(head.log_key, segment.path)

@@ -273,7 +273,8 @@ def test_only_the_older_of_archive_and_backups_can_be_abandoned_whole(site, monk
     abandon = advised(r"prune with (--abandon \S+)", succeeds(site.stele(*prune)).err)
     assert site.stele(*prune, *abandon, "--abandon", backup).code == 2
     succeeds(site.stele(*prune, *abandon))
-    assert [each.name for each in files_in(site.place) if "files" not in each.parts] == ["id"]
+    left = [each.name for each in files_in(site.place) if not {"files", "recipients"} & {*each.parts}]
+    assert left == ["id"]
     assert site.restore().documents() == ["a", "only in the backup"]
 
 

@@ -3,6 +3,7 @@
     archive/id                                a random id, by which a cluster knows its destination
     archive/bases/                            a repository of the base backups
     archive/log/<chain>/<folder>/<segment>    named <last>-<after>-<time>.seg
+    archive/recipients/<chain>.json           the public keys for which a chain is encrypted
 
 A chain is a run of segments without a gap. Releases before 0.7.0 do not look into archive/.
 """
@@ -10,6 +11,7 @@ A chain is a run of segments without a gap. Releases before 0.7.0 do not look in
 from __future__ import annotations
 
 import io
+import logging
 import os
 import re
 import secrets
@@ -45,10 +47,13 @@ from stele.common.object_store import is_archived
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded, Recipients
 from stele.encryption.streams import decrypted, encrypting
 
+_logger = logging.getLogger("stele.backup")
+
 _TOP = "archive"
 _ID = f"{_TOP}/id"
 _BASES = f"{_TOP}/bases"
 _LOG = f"{_TOP}/log"
+_RECIPIENTS = f"{_TOP}/recipients"
 
 _MAGIC = b"stele-segment-1\n"
 _FOLDER_ENTRIES = 100_000
@@ -58,6 +63,7 @@ _FETCHED_AHEAD_MAX = 16
 _DELETED_AT_ONCE_MAX = 1_000
 
 _is_chain = re.compile(CHAIN_ID).fullmatch
+_is_record = re.compile(f"({CHAIN_ID})[.]json").fullmatch
 _is_folder = re.compile("[0-9]{11}").fullmatch
 _is_segment = re.compile("([0-9]{16})-([0-9]{16})-([0-9]{16})[.]seg").fullmatch
 
@@ -87,6 +93,13 @@ class _File(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=
     is_encrypted: bool
     sha256: bytes
     packed: bytes
+
+
+class _Record(msgspec.Struct, frozen=True, order=True):
+    """The recipients of a chain. `number` orders the records: ids of chains have only whole seconds."""
+
+    number: int
+    recipients: tuple[str, ...]
 
 
 class Segment(NamedTuple):
@@ -149,6 +162,35 @@ class Archive:
             if self._repository.root:
                 os.sync()
             return bytes(obstore.get(store, _ID).bytes()).decode().strip()
+
+    def recorded_recipients(self) -> dict[str, tuple[str, ...]]:
+        """The recipients by chain, oldest first. Pruned chains stay, to show which ones are outdated."""
+        return {chain: record.recipients for record, chain in self._records()}
+
+    def record_recipients(self, chain: str, recipients: Recipients) -> None:
+        """Record the recipients of a chain durably, unless it has a record."""
+        records, path = self._records(), f"{_RECIPIENTS}/{chain}.json"
+        if any(each == chain for _, each in records):
+            return
+        record = _Record(records[-1][0].number + 1 if records else 0, recipients.names)
+        with _failing(self._repository, path), suppress(AlreadyExistsError):  # Another archiver was faster.
+            self._repository.create(path, msgspec.json.encode(record))
+        if self._repository.root:
+            os.sync()
+
+    def _records(self) -> list[tuple[_Record, str]]:
+        """The readable records of recipients with their chains, oldest first."""
+        found = []
+        for name in filter(None, map(_is_record, _listing(self._repository, _RECIPIENTS))):
+            path = f"{_RECIPIENTS}/{name[0]}"
+            try:
+                content = bytes(obstore.get(self._repository.store, path).bytes())
+                found.append((msgspec.json.decode(content, type=_Record), name[1]))
+            except (msgspec.MsgspecError, ValueError, BaseError, OSError) as error:
+                if isinstance(error, BaseError | OSError) and not is_archived(error):
+                    raise self._repository.failure(error, path) from error
+                _logger.warning("ignoring %s", self._repository.failure(error, path))
+        return sorted(found)
 
     def create_folders(self) -> None:
         """Create the directory of bases again, if it was deleted."""

@@ -15,7 +15,8 @@ from dataclasses import dataclass
 import msgspec
 
 from stele.backup.archive import Archive
-from stele.backup.chains import Base, reach_of, read_chains
+from stele.backup.chains import Base, Chain, reach_of, read_chains
+from stele.backup.recipients import RecipientsOutdated, is_new, recipients_of_chain, recipients_so_far
 from stele.backup.repository import Backup, BackupInvalid, ChainLink, RepositoryFailed
 from stele.backup.segment import Head, SegmentInvalid, Served, check_body
 from stele.client import BlockingClient, ServerFailed, SteleError, Unavailable
@@ -43,6 +44,7 @@ _RETRY_S_MAX = 5.0
 _BASE_RETRY_S_MIN = 2.0
 _BASE_RETRY_S_MAX = 600.0
 _REPORT_INTERVAL_S = 60.0
+_JOIN_ATTEMPTS_MAX = 8
 
 _FAILURES = (SteleError, RepositoryFailed, BackupInvalid, UsageError)
 
@@ -72,7 +74,8 @@ class Archiver:
 
     `copy_base(whole)` stores the files of a backup, and returns its manifest. `check_place` raises if the
     cluster must not use the destination. `report` gets lines for the operator. With `whole`, the archiver
-    begins with a base that shares no file with earlier bases.
+    begins with a base that shares no file with earlier bases. With `is_confirmed`, it may take the archive
+    back to earlier recipients, or to none.
     """
 
     def __init__(
@@ -85,8 +88,10 @@ class Archiver:
         report: Callable[[str], None],
         *,
         whole: bool = False,
+        is_confirmed: bool = False,
     ) -> None:
-        self._is_whole_due = self._is_base_wanted = whole
+        self._is_whole_due = whole
+        self._is_confirmed = is_confirmed
         self._destination = ""
         self._client = client
         self._archive = archive
@@ -101,6 +106,7 @@ class Archiver:
         """Archive until `stopped` is set.
 
         Raises SteleError, RepositoryFailed and UsageError if it cannot begin, or the cluster refuses it.
+        Raises RecipientsOutdated if another archiver has changed the recipients.
         """
         chain, bases = self._joined(), _done()
         ended, failures, reported_s = "", 0, 0.0
@@ -113,7 +119,7 @@ class Archiver:
                 pause_s = POLL_S if self._step(chain) else 0.0
             except _FAILURES as error:
                 slug = error.slug if isinstance(error, SteleError) else None
-                if slug == "archiver-refused":
+                if slug == "archiver-refused" or isinstance(error, RecipientsOutdated):
                     raise
                 if slug in ("archive-gap", "archiver-unknown"):
                     ended = slug
@@ -138,27 +144,49 @@ class Archiver:
             stopped.wait(began_s + pause_s - time.monotonic())
 
     def _joined(self, former: _Chain | None = None, why: str = "") -> _Chain:
-        """Register, and find the end of the registered chain in the destination."""
-        self._check_place()
-        self._destination = destination = self._archive.destination_id(self._destination)
-        chain_id = self._client.register_archiver(destination).chain
-        end = self._archive.end(chain_id)
-        # Another archiver may have bridged the gap.
-        is_broken = why == "archive-gap" and former is not None and former.position.chain == chain_id
-        if is_broken and former and (end is None or end.last <= (former.position.after or 0)):
-            chain_id, end = self._client.register_archiver(destination, broken=chain_id).chain, None
-        position = ArchivePosition(chain_id)
-        try:
-            if end is not None:
-                position = _advanced(position, self._archive.read(end).head, "")
-        except BackupInvalid as error:
-            self._report(f"warning: beginning another chain, because {error}")
-            position = ArchivePosition(self._client.register_archiver(destination, broken=chain_id).chain)
+        """Register, and find the end of a chain that has this archiver's recipients."""
+        broken = None
+        for _ in range(_JOIN_ATTEMPTS_MAX):
+            chains = read_chains(self._archive)
+            is_change = self._changes_recipients(chains, is_starting=former is None)
+            self._check_place()
+            self._destination = self._archive.destination_id(self._destination)
+            chain_id = self._client.register_archiver(self._destination, broken=broken).chain
+            bases = next((each.bases for each in chains if each.id == chain_id), [])
+            chain = Chain(chain_id, bases, self._archive.end(chain_id))
+            is_over = _has_gap(chain, former, why) or (is_change and chain.end is not None)
+            if not is_over and (position := self._position_in(chain)):
+                break
+            broken = chain_id
+        else:
+            raise RepositoryFailed(f"other archivers keep beginning chains in {self._archive.place}")
         if former is None or former.position.chain != position.chain:
             self._report(f"archiving into {self._archive.place}, chain {position.chain}")
         if former is not None:
             former.position = ArchivePosition("")
         return _Chain(position)
+
+    def _changes_recipients(self, chains: list[Chain], *, is_starting: bool) -> bool:
+        """Whether the archive has other recipients. Raises RecipientsOutdated unless they may be replaced."""
+        own, so_far = self._recipients.names, recipients_so_far(self._archive, chains)
+        if not so_far or so_far[-1] == own:
+            return False
+        if not (is_starting and (self._is_confirmed or is_new(own, so_far))):
+            raise RecipientsOutdated(self._archive.place, so_far[-1], own)
+        return True
+
+    def _position_in(self, chain: Chain) -> ArchivePosition | None:
+        """Where a chain ends; None if this archiver must not continue it. An empty chain is claimed."""
+        archive, position = self._archive, ArchivePosition(chain.id)
+        if chain.end is None:
+            archive.record_recipients(chain.id, self._recipients)
+        try:
+            if recipients_of_chain(archive, chain, archive.recorded_recipients()) != self._recipients.names:
+                return None
+            return _advanced(position, archive.read(chain.end).head, "") if chain.end else position
+        except BackupInvalid as error:
+            self._report(f"warning: beginning another chain, because {error}")
+            return None
 
     def _step(self, chain: _Chain) -> bool:
         """Fetch the next segment, and store it if it has news. Returns whether the leader has no more."""
@@ -190,12 +218,10 @@ class Archiver:
         while (position := chain.position).chain and not stopped.is_set():
             try:
                 known, chain.base = chain.base, self._newest_base(position)
-                if chain.base and not chain.is_looked_up:
-                    self._is_base_wanted |= chain.base.backup.recipients != self._recipients.names
                 chain.is_looked_up = True
                 if known and chain.base and chain.base.link != known.link:  # Another archiver has taken it.
                     chain.size_bytes = 0
-                if self._is_base_wanted or _is_base_due(chain):
+                if self._is_whole_due or _is_base_due(chain):
                     self._take_base(chain, stopped)
             except _FAILURES as error:
                 self._report(f"warning: cannot take a base backup; retrying in {pause_s:.0f} s: {error}")
@@ -208,6 +234,8 @@ class Archiver:
         size_bytes = chain.size_bytes
         self._archive.destination_id(self._destination)  # The bucket may have been emptied.
         self._archive.create_folders()
+        if self._recipients and (chain_id := chain.position.chain):
+            self._archive.record_recipients(chain_id, self._recipients)
         backup = self._copy_base(self._is_whole_due)
         # The signed roots of a later segment are what proves the base's newest blocks.
         chain.wanted = wanted = Future[Head]()
@@ -220,7 +248,7 @@ class Archiver:
         backup = self._archive.bases.complete(msgspec.structs.replace(backup, link=link))
         chain.base = Base(backup, link)
         chain.size_bytes -= size_bytes
-        self._is_whole_due = self._is_base_wanted = False
+        self._is_whole_due = False
         self._report(f"stored the base {backup.id}, which restores from {format_time(head.at_us)} on")
 
     def _continued(self, head: Head) -> dict[str, int]:
@@ -253,6 +281,13 @@ class Archiver:
                 reached = reach_of(self._archive, [base := Base(backup, backup.link)]).get(backup.id)
                 return base if reached and reached.last >= (position.after or 0) else None
         return None
+
+
+def _has_gap(chain: Chain, former: _Chain | None, why: str) -> bool:
+    """Whether the leader has reported a gap in a chain, and no other archiver has bridged it."""
+    if why != "archive-gap" or former is None or former.position.chain != chain.id:
+        return False
+    return chain.end is None or chain.end.last <= (former.position.after or 0)
 
 
 def _is_base_due(chain: _Chain) -> bool:

@@ -16,7 +16,7 @@ from typing import Annotated
 from cyclopts import Parameter
 from cyclopts.validators import Number
 
-from stele.backup.archive import Archive
+from stele.backup.archive import Archive, SegmentName
 from stele.backup.chains import (
     Base,
     Chain,
@@ -28,6 +28,7 @@ from stele.backup.chains import (
     staying_bases,
 )
 from stele.backup.follow import Archiver, in_background
+from stele.backup.recipients import Names, readable_warning, recipients_of_chain
 from stele.backup.repository import (
     Backup,
     BackupArchived,
@@ -64,6 +65,7 @@ def follow(
     reuse_days: Annotated[float | None, Parameter(validator=Number(gte=0))] = None,
     recipient: RecipientTexts = (),
     plain: Flag = False,
+    earlier_recipients: Flag = False,
     session: Session = SESSION,
 ) -> None:
     """Archive every write within about a second, until SIGTERM. A preview.
@@ -71,7 +73,8 @@ def follow(
     Needs the role backup. It stores signed segments of the Raft log, and takes a base backup daily and after
     a gap. It never overwrites or deletes. The nodes keep their log for it, and raise an alarm if it stops,
     until you run stele backup unfollow. Without --recipient, the public keys come from
-    STELE_BACKUP_RECIPIENTS. To restore, run steled restore.
+    STELE_BACKUP_RECIPIENTS. New recipients stop every archiver that has others. To restore, run steled
+    restore.
 
     Parameters
     ----------
@@ -84,6 +87,8 @@ def follow(
         archives or expires objects by their age.
     plain
         Do not encrypt, although the place holds encrypted backups or the environment names recipients.
+    earlier_recipients
+        Return to recipients that the archive has had before. Give it for one start only.
     """
     recipients = recipients_of(recipient, plain=plain)
     describe_cluster(session)  # Without access to the cluster, nothing is created.
@@ -106,7 +111,10 @@ def follow(
             cluster = describe_cluster(session)
             return copier.copy(cluster, cluster.earlier_backups(copier.repository), None, whole=is_whole)[0]
 
-        archiver = Archiver(client, archive, recipients, copy_base, check, complain, whole=whole)
+        is_confirmed = earlier_recipients if recipients else plain
+        archiver = Archiver(
+            client, archive, recipients, copy_base, check, complain, whole=whole, is_confirmed=is_confirmed
+        )
         stopped = threading.Event()
         try:
             # A request to a bucket may block for minutes, and signals must not wait for it.
@@ -168,14 +176,18 @@ def list_archive(archive: Archive, output: Output | None) -> None:
     """Print the times that each base can restore. Without `output`, summarize them on standard error."""
     chains = _chains(archive)
     incomplete = archive.bases.incomplete([base.backup for each in chains for base in each.bases])
-    rows = []
-    for chain in chains:
+    recorded, rows = archive.recorded_recipients(), []
+    for chain in (each for each in chains if each.bases):
         reach = reach_of(archive, chain.bases)
-        for backup, link in chain.bases:
+        segment_recipients, readable = _encryption_of(archive, chain, recorded)
+        for base in chain.bases:
+            backup, link = base
+            is_encrypted = bool(backup.recipients) and not any(map(base.needs, readable))
             until_us = reach[backup.id].at_us if backup.id in reach.keys() - incomplete else None
             times = [format_time(link.at_us), format_time(until_us)] if until_us else [None, None]
-            shown = [backup.id, backup.node, backup.size_bytes, bool(backup.recipients), *times, chain.id]
-            rows.append(dict(zip(BASE_COLUMNS, shown, strict=True)) | {"recipients": list(backup.recipients)})
+            shown = [backup.id, backup.node, backup.size_bytes, is_encrypted, *times, chain.id]
+            keys = {"recipients": list(backup.recipients), "segment_recipients": segment_recipients}
+            rows.append(dict(zip(BASE_COLUMNS, shown, strict=True)) | keys)
             if until_us != chain.until_us:
                 complain(f"warning: the base {backup.id} lacks a file or a segment: run stele backup verify")
     if output is not None:
@@ -185,6 +197,38 @@ def list_archive(archive: Archive, output: Output | None) -> None:
             f"the archive has {plural(len(rows), 'base')}: add --archive for the times that they restore"
         )
     _point_out_choices(chains)
+
+
+def _encryption_of(
+    archive: Archive, chain: Chain, recorded: dict[str, Names]
+) -> tuple[Names | None, list[SegmentName]]:
+    """The recipients of a chain's segments. If they are unknown: None, and the readable segments.
+
+    Only a chain with unknown recipients is read, from its first encrypted base on.
+    """
+    try:
+        if (names := recipients_of_chain(archive, chain, recorded)) is not None:
+            return names, []
+    except BackupInvalid as error:
+        complain(f"warning: {error}: run stele backup verify")
+        if not any(each.backup.recipients for each in chain.bases):
+            return None, []
+    complain(
+        f"warning: the recipients of the segments in the chain {chain.id} are unknown. Keep all earlier "
+        "identities while this chain is listed: see docs/operate/encryption.md#a-mixed-archive"
+    )
+    first = next((each for each in chain.bases if each.backup.recipients), None)
+    fetched, readable = archive.fetched(needed_by(archive, first) if first else ()), []
+    with closing(fetched), progress_bar(f"Reading the chain {chain.id}", "segments") as bar:
+        for count, (name, future) in enumerate(fetched, start=1):
+            try:
+                readable += [] if future.result().is_encrypted else [name]
+            except BackupInvalid as error:
+                complain(f"warning: {error}: run stele backup verify")
+            bar.update(count)
+    if readable:
+        complain(f"warning: {readable_warning(chain.id, len(readable))}")
+    return None, readable
 
 
 def verify_archive(archive: Archive, base_id: str | None) -> None:
@@ -197,8 +241,9 @@ def verify_archive(archive: Archive, base_id: str | None) -> None:
     failed, damaged = verify_files(archive.bases, [base.backup for each in chosen for base in each.bases])
     faults = len(damaged | (unreadable - archive.bases.archived))
     unchecked = len(failed | unreadable) - faults
+    is_encrypted = any(base.backup.recipients for each in chains for base in each.bases)
     for chain in (each for each in chosen if each.bases):
-        errors = list(_faults_of(archive, chain))
+        errors = list(_faults_of(archive, chain, is_encrypted=is_encrypted))
         for error in errors:
             complain(str(error))
         archived = sum(isinstance(each, BackupArchived) for each in errors)
@@ -217,9 +262,12 @@ def verify_archive(archive: Archive, base_id: str | None) -> None:
         raise InputError("the archive has no base yet, so it can restore nothing")
 
 
-def _faults_of(archive: Archive, chain: Chain) -> Iterator[BackupInvalid]:
-    """Read a chain from its first base on, and yield each damaged segment and each gap."""
-    index, former = chain.bases[0].backup.applied_index, None
+def _faults_of(archive: Archive, chain: Chain, *, is_encrypted: bool) -> Iterator[BackupInvalid]:
+    """Read a chain from its first base on, and yield each damaged segment and each gap.
+
+    If the archive `is_encrypted`, warn of readable segments.
+    """
+    index, former, readable = chain.bases[0].backup.applied_index, None, 0
     fetched = archive.fetched(needed_by(archive, chain.bases[0]))
     with closing(fetched), progress_bar(f"Verifying the chain {chain.id}", "segments") as bar:
         for count, (name, future) in enumerate(fetched, start=1):
@@ -229,6 +277,7 @@ def _faults_of(archive: Archive, chain: Chain) -> Iterator[BackupInvalid]:
             try:
                 segment = future.result()
                 if not segment.is_encrypted:
+                    readable += 1
                     segment.body(Identities())
             except BackupInvalid as error:
                 yield error
@@ -237,6 +286,8 @@ def _faults_of(archive: Archive, chain: Chain) -> Iterator[BackupInvalid]:
                     yield BackupInvalid(f"{name.path} belongs to another history than the segment before it")
                 former = segment.head
             bar.update(count)
+    if readable and is_encrypted:
+        complain(f"warning: {readable_warning(chain.id, readable)}")
     reach = reach_of(archive, chain.bases)
     for each in chain.bases:
         if each.backup.id not in reach:
