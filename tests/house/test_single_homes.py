@@ -88,8 +88,9 @@ def test_only_service_session_creates_clients_for_outside_services():
 def test_only_one_function_replaces_files():
     renames = r"\bos\.(?:replace|renames?)\b|\.rename\(|\.replace\([\w./ ]+\)|shutil\.move|write_to_textfile"
     assert matches(renames).keys() - MOVE_FILES.keys() == {"sdk/stele/common/files.py"}
-    assert list(matches(r"""\.(?:tmp|part)["']|mkstemp|NamedTemporaryFile""")) == [
-        "sdk/stele/common/drafts.py"
+    assert sorted(matches(r"""\.(?:tmp|part)["']|mkstemp|NamedTemporaryFile""")) == [
+        "sdk/stele/common/drafts.py",
+        "storage/database/directory.py",  # It only deletes folders that RocksDB names so.
     ]
     assert matches(r"(?<!super\(\))\.write_(?:text|bytes)\(").keys() <= WRITE_IN_PLACE.keys()
 
