@@ -101,6 +101,7 @@ class Replay:
                     self.complete_us = until_us
                     break
             else:
+                self._take_locked_time()
                 self._check_none_locked()
         # The listing that chose the base is the evidence that the archive went this far.
         expected_us = until_us or (source.end.at_us if source.end else 0)
@@ -108,6 +109,15 @@ class Replay:
             raise BackupInvalid(f"the segments up to {format_time(expected_us)} are missing")
         if not self._is_base_proved:
             raise BackupInvalid(f"the segment that has the roots of the base {source.backup.id} is missing")
+
+    def _take_locked_time(self) -> None:
+        """Take the time of a segment that no identity opens, if its signed head ends where the log does."""
+        if self._locked is None or self._source.until_us is not None:
+            return
+        head = self._locked.head
+        if (head.last, head.end) == (self._log.last_index, self._end):
+            self._note_signer(self._locked)
+            self.complete_us = max(self.complete_us, head.at_us)
 
     def _check_none_locked(self) -> None:
         """Raise IdentityNeeded if the replay lacks what a segment has that no identity opens."""
@@ -133,9 +143,7 @@ class Replay:
         """Apply a segment's new entries, and keep its checkpoints. False if `until_us` lies within it."""
         head = segment.head
         self._readable_segments += not segment.is_encrypted
-        if any(each.public_key == head.log_key for each in self._keys.history().former_logs):
-            raise BackupInvalid(f"{segment.path} is signed with a log key that had been replaced")
-        self.signers.setdefault(head.log_key, segment.path)
+        self._note_signer(segment)
         is_whole = all(map(self._append, self._new_records(segment, body)))
         if is_whole:
             if head.is_current:
@@ -143,6 +151,12 @@ class Replay:
             self.complete_us = max(self.complete_us, head.at_us)
         self._keep_checkpoints(body)
         return is_whole
+
+    def _note_signer(self, segment: Segment) -> None:
+        log_key = segment.head.log_key
+        if any(each.public_key == log_key for each in self._keys.history().former_logs):
+            raise BackupInvalid(f"{segment.path} is signed with a log key that had been replaced")
+        self.signers.setdefault(log_key, segment.path)
 
     def _new_records(self, segment: Segment, body: Body) -> Iterator[bytes]:
         """Skip the records that the log has. The last of them is a regular entry, so it stands for all."""

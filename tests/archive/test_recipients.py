@@ -205,11 +205,14 @@ def mix(site, new, other, *, is_covered):
     if not is_covered:
         first.stop()
     write(site, "b", second)
-    second.stop()
     if is_covered:
-        with patch.object(follow, "HEARTBEAT_S", 0.0):
-            first.catch_up()
+        # After the seal, the log rests. The second archiver then has the last word, but no further entry.
+        succeeds(site.stele("verify", "books", "--policy", site.policy))
+        first.catch_up()
         first.stop()
+        with patch.object(follow, "HEARTBEAT_S", 0.0):
+            second.catch_up()
+    second.stop()
     shutil.rmtree(site.place / "archive/recipients")
 
 

@@ -160,6 +160,9 @@ class Archiver:
             broken = chain_id
         else:
             raise RepositoryFailed(f"other archivers keep beginning chains in {self._archive.place}")
+        if is_change:
+            names = ", ".join(self._recipients.names) or "none, so new data is readable"
+            self._report(f"warning: the archive's recipients are now {names}; archivers with others stop")
         if former is None or former.position.chain != position.chain:
             self._report(f"archiving into {self._archive.place}, chain {position.chain}")
         if former is not None:
