@@ -124,6 +124,8 @@ def _repeat_erasures(world: World, copy: Copy) -> None:
     for policy in dict.fromkeys(each.policy for each in world.lists):
         lists = [each.text for each in world.lists if each.policy == policy]
         plan = copy.ledger.plan_repeat(lists, trust=TrustPolicy.parse(policy).offline())
+        if copy is world.source and not plan.documents:
+            continue  # A moved ledger refuses an empty plan, because its target may have the documents.
         if not world.attempt(
             "a repeated erasure", set(), partial(copy.ledger.erase_subject, plan, wait_s=None)
         ):
