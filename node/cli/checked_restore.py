@@ -185,6 +185,7 @@ class CheckedRestore:
             replay = Replay(store, source.archive, source, self.identities)
             replay.run(self.show)
         report.complete_us, report.replayed_entries = replay.complete_us, replay.entries
+        report.warnings += replay.warnings
         return replay.signers
 
     def _check_journals(self, store: Store) -> None:

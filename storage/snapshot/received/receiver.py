@@ -172,8 +172,7 @@ class ReceivedSnapshot:
     def discard(self) -> None:
         """Deletes what was received, if anything was. Raises OSError."""
         self._close()
-        if self._name is not None:
-            directory.remove(self._path)
+        directory.remove(self._path)
         self._name, self._table, self._header, self._offset = None, None, b"", 0
         self._created = False
 
