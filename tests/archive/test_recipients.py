@@ -13,10 +13,12 @@ import pytest
 from stele.backup import follow
 from stele.backup.archive import Archive
 from stele.backup.repository import Repository
+from stele.cli import archives
 from stele.common.errors import UsageError
 from stele.encryption import Identities
 from tests.advice.following import advised
 from tests.archive.archiving import segments_in, steled, succeeds
+from tests.forks import environment_of
 from tests.releases import python_command, tree_of
 from tests.waiting import HANG_S, eventually
 
@@ -126,8 +128,8 @@ def test_a_return_to_earlier_recipients_needs_one_confirmation(site, keys, has_r
     running = site.follow(**new.options)
     refused = site.stele("backup", "follow", site.place, *["--recipient", old.name] * has_recipients)
     assert refused.code == 2
-    (flag,) = advised(r"add (--[a-z-]+)", refused.err)
-    site.follow(**options, **{flag[2:].replace("-", "_"): True}).stop()
+    flags = advised(r"add ((?:--[a-z-]+ ?)+)", refused.err)
+    site.follow(**options, **{each[2:].replace("-", "_"): True for each in flags}).stop()
     refusal(running)
     prune(site)
     write(site, "a", site.follow(until_base=False, **options))
@@ -135,15 +137,53 @@ def test_a_return_to_earlier_recipients_needs_one_confirmation(site, keys, has_r
     assert site.restore("--identity", old.file).documents() == ["a"]
 
 
+@pytest.mark.parametrize("has_record", [True, False], ids=["recorded", "of 0.7.0"])
+@pytest.mark.parametrize("is_plain", [True, False], ids=["--plain", "old key"])
+def test_outdated_flags_do_not_undo_a_change_after_a_prune(site, keys, has_record, is_plain):
+    outdated = {"plain": True} if is_plain else keys[1].options
+    site.follow(**outdated).stop()
+    if not has_record:
+        shutil.rmtree(site.place / "archive/recipients")
+    current = site.follow(**keys[0].options)
+    prune(site)
+    refusal(site.follow(until_base=False, **outdated))
+    write(site, "a", current)
+    assert_only(site, keys[0], ["a"])
+
+
+def test_a_first_plain_flag_ends_the_encryption(site, keys):
+    site.follow(**keys[0].options).stop()
+    site.follow(plain=True)
+    assert [each["encrypted"] for each in listed(site)] == [True, False]
+
+
+@pytest.mark.parametrize("witness", ["prune", "archiver"])
+def test_a_chain_that_an_archiver_of_0_7_has_joined_stays_mixed(site, keys, witness, monkeypatch):
+    old, new, _ = keys
+    monkeypatch.setattr(follow, "BASE_LOOKUP_S", 0.0)
+    monkeypatch.setattr(follow if witness == "prune" else archives, "mark_if_mixed", lambda *_: None)
+    current, tree = site.follow(**new.options), tree_of("c50c2554")
+    command = python_command(tree, "-m", "stele.cli", "backup", "follow", site.place, "--recipient", old.name)
+    with subprocess.Popen(command, env=environment_of(tree) | {"STELE_ENDPOINTS": site.node.url}) as other:
+        try:
+            current.until_said("earlier release")
+        finally:
+            other.terminate()
+    with patch.object(follow, "_is_base_due", lambda chain: chain.base.backup.recipients != (new.name,)):
+        current.until_said("stored the base", 2)
+    prune(site)
+    assert [(each["recipients"], each["segment_recipients"]) for each in listed(site)] == [([new.name], None)]
+
+
 def test_an_outdated_archiver_that_claims_the_new_chain_first_still_stops(site, keys, monkeypatch):
     old, new, _ = keys
     outdated, record, waited = site.follow(**old.options), Archive.record_recipients, []
 
-    def late(archive, chain, recipients):
+    def late(archive, chain, recipients, *former):
         if recipients.names == (new.name,) and not waited:
             waited.append(chain)
             eventually(lambda: chain in archive.recorded_recipients(), "the other archiver claims the chain")
-        record(archive, chain, recipients)
+        record(archive, chain, recipients, *former)
 
     monkeypatch.setattr(Archive, "record_recipients", late)
     current = site.follow(**new.options)
@@ -190,7 +230,7 @@ def mix(site, new, other, *, is_covered):
     Both store "a". Unless `is_covered`, only the second stores "b".
     """
 
-    def position_in(archiver, chain):
+    def position_in(archiver, chain, _):
         position = follow.ArchivePosition(chain.id)
         return follow._advanced(position, archiver._archive.read(chain.end).head, "")
 

@@ -4,6 +4,7 @@
     archive/bases/                            a repository of the base backups
     archive/log/<chain>/<folder>/<segment>    named <last>-<after>-<time>.seg
     archive/recipients/<chain>.json           the public keys for which a chain is encrypted
+    archive/recipients/<chain>.mixed          says that an archiver has ignored those keys
 
 A chain is a run of segments without a gap. Releases before 0.7.0 do not look into archive/.
 """
@@ -100,6 +101,8 @@ class _Record(msgspec.Struct, frozen=True, order=True):
 
     number: int
     recipients: tuple[str, ...]
+    former: tuple[tuple[str, ...], ...] = ()
+    """The recipients of earlier chains without a record, which a prune would otherwise make unknown."""
 
 
 class Segment(NamedTuple):
@@ -167,14 +170,33 @@ class Archive:
         """The recipients by chain, oldest first. Pruned chains stay, to show which ones are outdated."""
         return {chain: record.recipients for record, chain in self._records()}
 
-    def record_recipients(self, chain: str, recipients: Recipients) -> None:
+    def former_recipients(self) -> list[tuple[str, ...]]:
+        """The recipients that the archive has had before its records."""
+        return [each for record, _ in self._records() for each in record.former]
+
+    def record_recipients(
+        self, chain: str, recipients: Recipients, former: Iterable[tuple[str, ...]] = ()
+    ) -> None:
         """Record the recipients of a chain durably, unless it has a record."""
         records, path = self._records(), f"{_RECIPIENTS}/{chain}.json"
         if any(each == chain for _, each in records):
             return
-        record = _Record(records[-1][0].number + 1 if records else 0, recipients.names)
+        record = _Record(
+            records[-1][0].number + 1 if records else 0, recipients.names, (*dict.fromkeys(former),)
+        )
+        self._create_once(path, msgspec.json.encode(record))
+
+    def is_mixed(self, chain: str) -> bool:
+        return f"{chain}.mixed" in _listing(self._repository, _RECIPIENTS)
+
+    def mark_mixed(self, chain: str) -> None:
+        """Record durably that a chain may have segments for other recipients than its own."""
+        if not self.is_mixed(chain):
+            self._create_once(f"{_RECIPIENTS}/{chain}.mixed", b"\n")
+
+    def _create_once(self, path: str, content: bytes) -> None:
         with _failing(self._repository, path), suppress(AlreadyExistsError):  # Another archiver was faster.
-            self._repository.create(path, msgspec.json.encode(record))
+            self._repository.create(path, content)
         if self._repository.root:
             os.sync()
 

@@ -16,7 +16,14 @@ import msgspec
 
 from stele.backup.archive import Archive
 from stele.backup.chains import Base, Chain, reach_of, read_chains
-from stele.backup.recipients import RecipientsOutdated, is_new, recipients_of_chain, recipients_so_far
+from stele.backup.recipients import (
+    RecipientsOutdated,
+    is_new,
+    mark_if_mixed,
+    recipients_of_chain,
+    recipients_so_far,
+    unrecorded_recipients,
+)
 from stele.backup.repository import Backup, BackupInvalid, ChainLink, RepositoryFailed
 from stele.backup.segment import Head, SegmentInvalid, Served, check_body
 from stele.client import BlockingClient, ServerFailed, SteleError, Unavailable
@@ -74,8 +81,8 @@ class Archiver:
 
     `copy_base(whole)` stores the files of a backup, and returns its manifest. `check_place` raises if the
     cluster must not use the destination. `report` gets lines for the operator. With `whole`, the archiver
-    begins with a base that shares no file with earlier bases. With `is_confirmed`, it may take the archive
-    back to earlier recipients, or to none.
+    begins with a base that shares no file with earlier bases. Only with `plain` may it end the archive's
+    encryption, and only with `is_confirmed` take the archive back to earlier recipients, or to none again.
     """
 
     def __init__(
@@ -88,9 +95,11 @@ class Archiver:
         report: Callable[[str], None],
         *,
         whole: bool = False,
+        plain: bool = False,
         is_confirmed: bool = False,
     ) -> None:
         self._is_whole_due = whole
+        self._is_plain = plain
         self._is_confirmed = is_confirmed
         self._destination = ""
         self._client = client
@@ -155,7 +164,7 @@ class Archiver:
             bases = next((each.bases for each in chains if each.id == chain_id), [])
             chain = Chain(chain_id, bases, self._archive.end(chain_id))
             is_over = _has_gap(chain, former, why) or (is_change and chain.end is not None)
-            if not is_over and (position := self._position_in(chain)):
+            if not is_over and (position := self._position_in(chain, chains)):
                 break
             broken = chain_id
         else:
@@ -174,15 +183,17 @@ class Archiver:
         own, so_far = self._recipients.names, recipients_so_far(self._archive, chains)
         if not so_far or so_far[-1] == own:
             return False
-        if not (is_starting and (self._is_confirmed or is_new(own, so_far))):
+        is_meant = is_starting and (bool(own) or self._is_plain)
+        if not (is_meant and (self._is_confirmed or is_new(own, so_far))):
             raise RecipientsOutdated(self._archive.place, so_far[-1], own)
         return True
 
-    def _position_in(self, chain: Chain) -> ArchivePosition | None:
+    def _position_in(self, chain: Chain, chains: list[Chain]) -> ArchivePosition | None:
         """Where a chain ends; None if this archiver must not continue it. An empty chain is claimed."""
         archive, position = self._archive, ArchivePosition(chain.id)
         if chain.end is None:
-            archive.record_recipients(chain.id, self._recipients)
+            former = unrecorded_recipients(chains, archive.recorded_recipients())
+            archive.record_recipients(chain.id, self._recipients, former)
         try:
             if recipients_of_chain(archive, chain, archive.recorded_recipients()) != self._recipients.names:
                 return None
@@ -222,6 +233,11 @@ class Archiver:
             try:
                 known, chain.base = chain.base, self._newest_base(position)
                 chain.is_looked_up = True
+                if chain.base and chain.base.backup.recipients != self._recipients.names:
+                    mark_if_mixed(self._archive, Chain(position.chain, [chain.base], None))
+                    self._report(
+                        "warning: an archiver of an earlier release has other recipients: upgrade it"
+                    )
                 if known and chain.base and chain.base.link != known.link:  # Another archiver has taken it.
                     chain.size_bytes = 0
                 if self._is_whole_due or _is_base_due(chain):

@@ -4,7 +4,8 @@ A segment does not show who can decrypt it. So each chain has one set of recipie
 its first segment, and a change begins a new chain. The leader serves only the registered chain, so the other
 archivers notice the change before they get another write.
 
-Release 0.7.0 neither writes nor reads these records, and its chains can be mixed.
+Release 0.7.0 neither writes nor reads these records, so its archivers can mix any chain. Such an archiver
+takes a base when it joins a chain with other recipients. The chain is marked before that base is pruned.
 """
 
 from __future__ import annotations
@@ -23,18 +24,22 @@ class RecipientsOutdated(UsageError):
 
     def __init__(self, place: str, present: Names, own: Names) -> None:
         flags = " ".join(f"--recipient '{each}'" for each in present) or "--plain"
-        change = "return to the given ones, add --earlier-recipients" if own else "be readable, add --plain"
+        change = "return to the given ones, add" if own else "be readable, add --plain"
         super().__init__(
             f"the archive in {place} now has other recipients than this archiver: start it again with "
-            f"{flags} instead. Only if the archive is to {change}"
+            f"{flags} instead. Only if the archive is to {change} --earlier-recipients"
         )
 
 
 def recipients_so_far(archive: Archive, chains: list[Chain]) -> list[Names]:
     """The sets of recipients that an archive has had, with the present one last. Raises RepositoryFailed."""
     recorded = archive.recorded_recipients()
-    unrecorded = [base.backup.recipients for each in chains if each.id not in recorded for base in each.bases]
-    return [*unrecorded, *recorded.values()]
+    return [*archive.former_recipients(), *unrecorded_recipients(chains, recorded), *recorded.values()]
+
+
+def unrecorded_recipients(chains: list[Chain], recorded: dict[str, Names]) -> list[Names]:
+    """The recipients of the bases in chains of 0.7.0, oldest first."""
+    return [base.backup.recipients for each in chains if each.id not in recorded for base in each.bases]
 
 
 def is_new(own: Names, so_far: list[Names]) -> bool:
@@ -42,7 +47,7 @@ def is_new(own: Names, so_far: list[Names]) -> bool:
 
     Earlier recipients may not, because a host with outdated settings would undo the change by a restart.
     """
-    return bool(own) and (own not in so_far or not so_far[-1])
+    return own not in so_far or not so_far[-1]
 
 
 def recipients_of_chain(archive: Archive, chain: Chain, recorded: dict[str, Names]) -> Names | None:
@@ -51,9 +56,18 @@ def recipients_of_chain(archive: Archive, chain: Chain, recorded: dict[str, Name
     Raises RepositoryFailed, and BackupInvalid if the newest segment is damaged.
     """
     names = recorded.get(chain.id, ())
+    if archive.is_mixed(chain.id):
+        return None
     if chain.end is not None and archive.read(chain.end).is_encrypted != bool(names):
         return None
     return names if all(each.backup.recipients == names for each in chain.bases) else None
+
+
+def mark_if_mixed(archive: Archive, chain: Chain) -> None:
+    """Mark a chain whose record is contradicted by one of its bases. Raises RepositoryFailed."""
+    names = archive.recorded_recipients().get(chain.id)
+    if names is not None and any(each.backup.recipients != names for each in chain.bases):
+        archive.mark_mixed(chain.id)
 
 
 def readable_warning(chain: str, count: int) -> str:

@@ -28,7 +28,7 @@ from stele.backup.chains import (
     staying_bases,
 )
 from stele.backup.follow import Archiver, in_background
-from stele.backup.recipients import Names, readable_warning, recipients_of_chain
+from stele.backup.recipients import Names, mark_if_mixed, readable_warning, recipients_of_chain
 from stele.backup.repository import (
     Backup,
     BackupArchived,
@@ -88,7 +88,7 @@ def follow(
     plain
         Do not encrypt, although the place holds encrypted backups or the environment names recipients.
     earlier_recipients
-        Return to recipients that the archive has had before. Give it for one start only.
+        Return to recipients that the archive has had before, or to none. Give it for one start only.
     """
     recipients = recipients_of(recipient, plain=plain)
     describe_cluster(session)  # Without access to the cluster, nothing is created.
@@ -111,9 +111,16 @@ def follow(
             cluster = describe_cluster(session)
             return copier.copy(cluster, cluster.earlier_backups(copier.repository), None, whole=is_whole)[0]
 
-        is_confirmed = earlier_recipients if recipients else plain
         archiver = Archiver(
-            client, archive, recipients, copy_base, check, complain, whole=whole, is_confirmed=is_confirmed
+            client,
+            archive,
+            recipients,
+            copy_base,
+            check,
+            complain,
+            whole=whole,
+            plain=plain,
+            is_confirmed=earlier_recipients,
         )
         stopped = threading.Event()
         try:
@@ -353,6 +360,8 @@ class Pruning:
         for chain in self.chains:
             if chain.id not in self.staying:
                 archive.delete(chain.id, archive.names(chain.id))
+            else:
+                mark_if_mixed(archive, chain)
         bases.remove(leaving)
         for chain_id, (first, *_) in ((each, kept) for each, kept in self.staying.items() if kept):
             old = takewhile(lambda name: name.last <= first.backup.applied_index, archive.names(chain_id))  # noqa: B023
