@@ -59,12 +59,15 @@ class Savepoints:
     def note(self, table: str, key: str, earlier: Earlier) -> None:
         """Record the state of a document before a write."""
         self._keep((table, key), earlier)
-        self._forget_oldest()
+        self._trim()
 
     def release(self, number: int) -> None:
         """Remove the savepoints from `number` on. The savepoint before them can still undo their writes."""
         self._merge_from(number)
-        self._forget_oldest()
+        self._trim()
+
+    def forget_oldest(self) -> None:
+        self._pop(0)
 
     def take(self, number: int) -> Savepoint | None:
         """Remove a savepoint and the later ones, and return all that they undo. None if it is unknown."""
@@ -89,10 +92,10 @@ class Savepoints:
         newest.size_bytes += size_bytes
         self.size_bytes += size_bytes
 
-    def _forget_oldest(self) -> None:
+    def _trim(self) -> None:
         # The entries of a running statement mostly repeat others, and vanish when it ends.
         while self.size_bytes > limits.SAVEPOINTS_SIZE_BYTES_MAX and self._stack[-1].number != OF_STATEMENT:
-            self._pop(0)
+            self.forget_oldest()
 
     def _pop(self, place: int) -> Savepoint:
         savepoint = self._stack.pop(place)

@@ -25,7 +25,7 @@ SESSIONS_PER_PRINCIPAL_MAX = 500
 """The most open transactions of one principal. Without access control, all clients are one principal."""
 
 SESSIONS_SIZE_BYTES_MAX = 64 << 20
-"""The memory limit for the writes and read sets of all open transactions."""
+"""The memory limit for the writes, read sets and savepoints of all open transactions."""
 
 SESSION_IDLE_TIMEOUT_S = 60.0
 """An open transaction expires after this time without a request."""
@@ -37,6 +37,7 @@ SESSIONS_EXPIRED_KEPT = 1_000
 """Recently expired sessions that are remembered, so that their clients get 410 session-expired."""
 
 _size_of = attrgetter("size_bytes")
+_savepoints_size_of = attrgetter("transaction.savepoints.size_bytes")
 
 
 class SessionUnknown(Exception):
@@ -132,6 +133,15 @@ class Sessions:
             finally:
                 self._used(session)
         while self._size_bytes > SESSIONS_SIZE_BYTES_MAX:
+            if (
+                self._size_bytes - sum(map(_savepoints_size_of, self._open.values()))
+                <= SESSIONS_SIZE_BYTES_MAX
+            ):
+                # Most savepoints are never used, so they must not end a transaction.
+                keeping = max(self._open.values(), key=_savepoints_size_of)
+                keeping.transaction.savepoints.forget_oldest()
+                self._count(keeping)
+                continue
             largest = max(self._open.values(), key=_size_of)
             self._end_early(largest)
             if largest is session:
@@ -174,13 +184,16 @@ class Sessions:
     def _used(self, session: Session) -> None:
         if self._open.get(session.id) is not session:
             return
-        size_bytes = session.transaction.size_bytes
-        self._size_bytes += size_bytes - session.size_bytes
-        session.size_bytes = size_bytes
+        self._count(session)
         session.used_s = asyncio.get_running_loop().time()
         self._open.move_to_end(session.id)
         if self._sweep is None:
             self._sweep_later()
+
+    def _count(self, session: Session) -> None:
+        size_bytes = session.transaction.size_bytes
+        self._size_bytes += size_bytes - session.size_bytes
+        session.size_bytes = size_bytes
 
     def _sweep_later(self) -> None:
         loop = asyncio.get_running_loop()

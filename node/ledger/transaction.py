@@ -133,7 +133,7 @@ class Transaction:
         """
         self._operations = 0
         self._size_bytes = 0
-        self._savepoints = Savepoints()
+        self.savepoints = Savepoints()
 
     @property
     def read_seq(self) -> int:
@@ -161,7 +161,7 @@ class Transaction:
     @property
     def size_bytes(self) -> int:
         """Approximate memory use."""
-        return self._size_bytes + self._reads.size_bytes + self._savepoints.size_bytes
+        return self._size_bytes + self._reads.size_bytes + self.savepoints.size_bytes
 
     @property
     def tables_read(self) -> Collection[str]:
@@ -388,7 +388,7 @@ class Transaction:
         Then raises TransactionFull. If neither a statement nor a savepoint has come before it,
         TransactionTooLarge propagates instead.
         """
-        is_first = not self._statements and not self._savepoints
+        is_first = not self._statements and not self.savepoints
         self.set_savepoint(OF_STATEMENT)
         try:
             yield
@@ -401,19 +401,19 @@ class Transaction:
                 f"{limits.TRANSACTION_SIZE_BYTES_MAX} bytes of documents and statements"
             ) from error
         finally:
-            self._savepoints.release(OF_STATEMENT)
+            self.savepoints.release(OF_STATEMENT)
 
     def set_savepoint(self, number: int) -> None:
         """Set a savepoint, and release those with this number or a higher one."""
         counts = len(self._table_ids), len(self._statements), self._operations
-        self._savepoints.set(number, Totals(*counts, self._size_bytes, self._replaced))
+        self.savepoints.set(number, Totals(*counts, self._size_bytes, self._replaced))
 
     def roll_back_to(self, number: int) -> bool:
         """Undo the writes and statements since a savepoint, and remove it. False if it is unknown.
 
         The read set stays, because the client may act on what it has read since the savepoint.
         """
-        if (savepoint := self._savepoints.take(number)) is None:
+        if (savepoint := self.savepoints.take(number)) is None:
             return False
         for (table, key), earlier in savepoint.earlier.items():
             if isinstance(earlier, str):
@@ -443,8 +443,8 @@ class Transaction:
             self._table_ids[table] = "" if table in self._created else self._open_table(table)
         written = self._writes.setdefault(table, {})
         before = written.get(key)
-        if self._savepoints:
-            self._savepoints.note(table, key, written.get(key, "unwritten"))
+        if self.savepoints:
+            self.savepoints.note(table, key, written.get(key, "unwritten"))
         if key in written:
             self._operations -= 1
             self._size_bytes -= len(key) + len(written.pop(key) or b"")

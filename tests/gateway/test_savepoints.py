@@ -4,6 +4,7 @@ import json
 import random
 import sys
 from contextlib import contextmanager
+from dataclasses import replace
 from urllib.request import urlopen
 
 import asyncpg
@@ -13,6 +14,7 @@ from pygwire.messages import Bind, Execute, Parse, Sync
 from stele.client import Client
 from stele.client.transport.http import Transport
 from stele.gateway.cancellation import Cancellation
+from stele.gateway.limits import SAVEPOINTS_MAX
 from stele.gateway.server import Gateway
 from tests.cluster.members import LEDGER, Members
 from tests.drivers.programs import CLIENTS, environment_of, run
@@ -155,6 +157,15 @@ def test_a_savepoint_that_has_kept_too_much_is_forgotten_and_fails_the_commit(cl
     assert rows(client.query("SELECT left(v, 1) FROM t")) == [(b"4",)]
 
 
+def test_a_refused_savepoint_fails_the_commit_unless_a_rollback_revives_the_transaction(client):
+    failed = "; ".join(f"SAVEPOINT s{n}; ROLLBACK TO s{n}" for n in range(SAVEPOINTS_MAX))
+    for name, wanted in (("last", []), ("s0", [1])):
+        assert not errors(client.query(f"BEGIN; INSERT INTO t VALUES (1); {failed}"))  # noqa: S608
+        assert errors(client.query("SAVEPOINT last")) == ["54000"]
+        client.query(f"ROLLBACK TO {name}")
+        assert (errors(client.query("COMMIT")), ids(client)) == ([] if wanted else ["54000"], wanted)
+
+
 def test_django_gets_a_refused_rollback_at_its_next_statement(client):
     begin = f"SET stele.commit_in_parts = on; BEGIN; SAVEPOINT {DJANGOS}; ALTER TABLE t ADD COLUMN w int"
     assert not errors(client.query(f"{begin}; ROLLBACK TO {DJANGOS}; RELEASE {DJANGOS}"))
@@ -219,3 +230,19 @@ async def test_a_cancellation_does_not_interrupt_a_rollback(watched, monkeypatch
         await connection.execute("ROLLBACK TO a")
     await connection.execute("COMMIT")
     assert await connection.fetchval("SELECT array_agg(id) FROM t") == [1]
+
+
+async def test_a_rollback_that_an_older_follower_refuses_fails_the_commit(watched, monkeypatch):
+    (connection, _), call = watched, Transport.call
+
+    async def older(self, request):
+        if request.path.endswith("/rollback"):
+            request = replace(request, path=f"{request.path}-unknown")
+        return await call(self, request)
+
+    monkeypatch.setattr(Transport, "call", older)
+    await connection.execute("BEGIN; INSERT INTO t VALUES (1); SAVEPOINT a; INSERT INTO t VALUES (2)")
+    for statement in ("ROLLBACK TO a", "COMMIT"):
+        with pytest.raises(asyncpg.FeatureNotSupportedError):
+            await connection.execute(statement)
+    assert await connection.fetchval("SELECT count(*) FROM t") == 0

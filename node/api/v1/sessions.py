@@ -482,7 +482,7 @@ async def roll_back_session(
             detail = (
                 f"the transaction has no savepoint {body.savepoint}, so nothing was undone; it forgets its "
                 f"oldest savepoints when they keep over {limits.SAVEPOINTS_SIZE_BYTES_MAX} bytes of "
-                "overwritten documents"
+                "overwritten documents, or when the open transactions lack memory"
             )
             raise Problem("not-found", detail)
     return web.Response(status=204)

@@ -20,6 +20,14 @@ from stele.gateway.parts import Tally
 from stele.gateway.settings import Values
 
 
+def too_many_savepoints() -> Refusal:
+    return Refusal(
+        LIMIT_EXCEEDED,
+        f"a transaction may have {SAVEPOINTS_MAX} savepoints, so it has failed; release some, or split it",
+        H="A savepoint stays after ROLLBACK TO. With JDBC's autosave, set cleanupSavepoints=true.",
+    )
+
+
 class Mark(NamedTuple):
     """A savepoint on the leader, and the writes that the leader's transaction had at that point."""
 
@@ -52,13 +60,16 @@ class Savepoints:
 
     def __init__(self) -> None:
         self._stack: list[Savepoint] = []
+        self.has_overflowed = False
+        """Whether a savepoint was refused. A program may take that for a failed nested transaction."""
 
     def __bool__(self) -> bool:
         return bool(self._stack)
 
     def add(self, savepoint: Savepoint) -> None:
-        if len(self._stack) >= SAVEPOINTS_MAX:
-            raise Refusal(LIMIT_EXCEEDED, f"a transaction may have {SAVEPOINTS_MAX} savepoints; release some")
+        self.has_overflowed = len(self._stack) >= SAVEPOINTS_MAX
+        if self.has_overflowed:
+            raise too_many_savepoints()
         self._stack.append(savepoint)
 
     def release(self, name: str) -> None:
@@ -67,6 +78,7 @@ class Savepoints:
     def release_after(self, name: str) -> Savepoint:
         """Release the savepoints that follow the named one, and return the named one."""
         del self._stack[self._place_of(name) + 1 :]
+        self.has_overflowed = False
         return self._stack[-1]
 
     def number_to_set(self, writes: int) -> int | None:

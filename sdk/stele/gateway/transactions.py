@@ -18,7 +18,7 @@ from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal, refusal_of
 from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, PART_ROWS_MAX, Tally
 from stele.gateway.prepared import StatementRegistry
-from stele.gateway.savepoints import Savepoint, Savepoints
+from stele.gateway.savepoints import Savepoint, Savepoints, too_many_savepoints
 from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings
 from stele.query.syntax.tokens import DEFINING, first_word
 
@@ -150,6 +150,8 @@ class Transactions:
         """The error of COMMIT. As in PostgreSQL, there is none after a failure that the program has seen."""
         if self._not_undone:
             return _refusal_of_rollback(self._not_undone)
+        if self._savepoints.has_overflowed:
+            return too_many_savepoints()
         return None if self.status is TransactionStatus.ERROR_TRANSACTION else self._registry.held_failure()
 
     async def fix_time(self) -> None:

@@ -5,6 +5,7 @@ import random
 import pytest
 
 from node import limits
+from node.ledger import sessions
 from node.ledger.savepoints import Savepoints
 from tests.node.api.test_sessions import Open, get, put
 
@@ -81,6 +82,18 @@ def test_an_undone_overwrite_does_not_break_a_write_once_table(node, ledger):
     roll_back(transaction, 0)
     assert transaction.commit().status == 200
     assert node.ask("GET", f"/v1/ledgers/{ledger}/tables/once/documents/a").json["data"] == {"n": 1}
+
+
+def test_a_lack_of_memory_costs_old_savepoints_and_no_transaction(node, ledger, monkeypatch):
+    monkeypatch.setattr(sessions, "SESSIONS_SIZE_BYTES_MAX", 200_000)
+    transactions = [Open(node, ledger) for _ in range(3)]
+    for key, each in enumerate(transactions):
+        for number in range(10):
+            save(each, number)
+            assert each.ask("PUT", f"/tables/cars/documents/{key}", {"n": "x" * 10_000}).status == 204
+    for each in transactions:
+        assert (roll_back(each, 0).slug, roll_back(each, 9).status) == ("not-found", 204)
+        assert each.commit().status == 200
 
 
 @pytest.mark.parametrize("number", [-1, limits.SAVEPOINTS_MAX, "a"])
