@@ -15,7 +15,7 @@ import xlsxwriter
 from stele.client.bulk.lines import chunks_of
 from stele.common import user_files
 from stele.common.errors import InputError
-from stele.common.user_files import UserFile, check_unchanged, open_unchanged
+from stele.common.user_files import FileChanged, UserFile, check_unchanged, open_unchanged
 from stele.load.options import LoadOptions
 from stele.load.records import Records
 from stele.load.sources import opened
@@ -366,3 +366,19 @@ def test_an_exhausted_stream_logs_a_warning(caplog):
             with UserFile(pipe, "a") as file:
                 file.measure(10)
             assert (file.size_bytes, "read as empty" in caplog.text) == expected
+
+
+def test_growth_during_the_last_comparison_is_refused(tmp_path, monkeypatch):
+    (path := tmp_path / "a").write_bytes(b"PK\x03\x04\0")
+    with path.open("rb") as stream, UserFile(stream, "a") as file:
+        file.measure(100)
+        hash_file = file._present_sha256
+
+        def grow_and_hash():
+            with path.open("ab") as end:
+                end.write(b"more")
+            return hash_file()
+
+        monkeypatch.setattr(file, "_present_sha256", grow_and_hash)
+        with pytest.raises(FileChanged):
+            file.check_unchanged()

@@ -2,6 +2,7 @@
 
 import shutil
 from contextlib import nullcontext
+from pathlib import Path
 from tempfile import mkdtemp
 
 import pytest
@@ -9,6 +10,7 @@ import pytest
 from chaos.checkers.traces import files_with
 from storage.database import directory, engine
 from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged
+from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.store import Store
 from tests.releases import V0_6, V0_7, python, tree_of
 from tests.storage.apply.test_erasure import SECRET, erase, write
@@ -166,3 +168,15 @@ def test_only_a_link_that_the_node_does_not_know_is_an_obstacle(driver, data, mo
     with pytest.raises(FilesRemain) as raised:
         clear(driver)
     assert not isinstance(raised.value, RewriteDeferred)
+
+
+def test_a_snapshot_whose_name_cannot_be_written_leaves_no_folder(tmp_path, monkeypatch):
+    def full(*_):
+        raise OSError("no space left on device")
+
+    received = ReceivedSnapshot(tmp_path)
+    with monkeypatch.context() as patch, pytest.raises(OSError, match="no space"):  # noqa: PT012
+        patch.setattr(Path, "write_bytes", full)
+        received.offset(bytes(32), 100)
+    received.discard()
+    assert not (tmp_path / "received").exists()

@@ -42,7 +42,10 @@ class FileChanged(InputError):
     """A file has grown, shrunk or been rewritten since it was opened."""
 
     def __init__(self, name: str) -> None:
-        super().__init__(f"{name} has changed while it was read: wait until no program writes to it")
+        super().__init__(
+            f"{name} has changed while it was read: wait until no program writes to it. Only text may grow, "
+            "so use a copy of a live log that has NUL bytes"
+        )
 
 
 class FileGrown(FileChanged):

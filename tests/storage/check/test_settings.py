@@ -195,3 +195,15 @@ def test_a_genuine_history_passes_fsck_and_a_follower_and_after_an_import(tmp_pa
     assert fsck.check(tmp_path / "target").findings == fsck.check(leader.path).findings == []
     with closing(follower.store):
         install_in_place(leader.path, follower.store)
+
+
+@pytest.mark.system
+def test_a_later_table_without_retention_does_not_hide_a_forgotten_correction(tmp_path):
+    driver = fill(started(tmp_path), 4)
+    committed(keep(driver, 30))
+    committed(driver.one(driver.create_table("later")))
+    committed(correct(driver, 50))
+    driver.store.close()
+    assert fsck.check(tmp_path).findings == []
+    forge(tmp_path, corrected_from=0)
+    assert [each.is_of_settings for each in fsck.check(tmp_path).findings] == [True]
