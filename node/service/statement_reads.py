@@ -130,13 +130,13 @@ class StatementReads:
             require(self.sender.principal, "read", self.view.ledger, name)
 
     @contextmanager
-    def tables(self) -> Iterator[list[Table]]:
+    def tables(self, statement: str | None = None) -> Iterator[list[Table]]:
         """Yield the tables that the client may read or write, and pin their indexes until exit.
 
-        To the statement, other tables do not exist.
+        To the statement, other tables do not exist. With `statement`, only those that it may use are yielded.
         """
         try:
-            yield hold_tables(self.view, self.sender.principal, self.transaction)
+            yield hold_tables(self.view, self.sender.principal, self.transaction, statement)
         finally:
             self.view.release_indexes()
             self._former.clear()

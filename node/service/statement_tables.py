@@ -40,7 +40,9 @@ _SCHEMAS: dict[int, _Schema] = {}
 """Cached schemas by the `id()` of a ledger's catalogue object. Each entry keeps that object alive."""
 
 
-def hold_tables(view: View, principal: Principal, transaction: Transaction | None) -> list[Table]:
+def hold_tables(
+    view: View, principal: Principal, transaction: Transaction | None, statement: str | None = None
+) -> list[Table]:
     """Return the tables that the principal may read or write.
 
     Pins the view's indexes, so the caller must call `view.release_indexes()` afterwards.
