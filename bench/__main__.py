@@ -27,6 +27,7 @@ from bench import (
     declared,
     disk,
     etcd,
+    everyday,
     flights,
     gateway,
     growth,
@@ -162,6 +163,39 @@ def application_command(
     def measured(folder: Path) -> None:
         codes = [_compiled(commit, folder) for commit in ([None, against] if against else [None])]
         uvloop.run(application.run(codes, folder, documents, seconds, rounds, _show))
+
+    _with_folder(measured, data)
+
+
+@app.command(name="everyday")
+def everyday_command(
+    *,
+    against: str | None = None,
+    only: str = "",
+    rows: Annotated[
+        int, Parameter(validator=validators.Number(gte=limits.EVERYDAY_ROWS_MIN, lte=limits.DOCUMENTS_MAX))
+    ] = limits.EVERYDAY_ROWS,
+    seconds: Seconds = limits.EVERYDAY_SECONDS,
+    rounds: Repeats = limits.EVERYDAY_ROUNDS,
+    data: Path | None = None,
+) -> None:
+    """Measure everyday statements, pgbench, verified reads, and writes beside them.
+
+    Parameters
+    ----------
+    against: also measure the gateway and nodes of this commit, and print the ratios
+    only: measure only these rows, with commas: newest, newest-tenth, key, pgbench, page, tables, filter, get,
+        cosigned, puts, puts-beside, writer
+    rows: number of rows in the large table; the other tables get a tenth
+    seconds: duration of each measurement
+    rounds: how often the clusters take turns in each row
+    data: empty folder for the clusters' data; by default a temporary one under var/
+    """
+    plan = everyday.Plan(everyday.chosen(only), rows, seconds, rounds)
+
+    def measured(folder: Path) -> None:
+        codes = [_compiled(commit, folder) for commit in ([None, against] if against else [None])]
+        uvloop.run(everyday.run(codes, folder, plan, _show))
 
     _with_folder(measured, data)
 

@@ -105,8 +105,7 @@ async def run(
             report(f"{code.name}: {documents:,} documents after {monotonic() - began_s:.0f} s")
             applications.append(Application(cluster, client.ledger(_LEDGER), documents, seconds))
             await applications[-1].overwrite_us()  # Warms the caches.
-        columns = [f"{each.name} (rounds)" for each in codes] + ["ratio"] * len(codes[1:])
-        report(f"\n| three nodes | {' | '.join(columns)} |\n|:--|{'--:|' * len(columns)}")
+        report(f"\n{head(codes)}")
         for name, measure in MEASURES.items():
             results: dict[Application, list[float]] = {each: [] for each in applications}
             for application in throughput.in_turns(applications, rounds):
@@ -130,8 +129,15 @@ async def _prepare(cluster: Secured, documents: int) -> str:
         return await admin.create_token(_PRINCIPAL, datetime.now(UTC) + timedelta(days=1))
 
 
-def line(name: str, results: Sequence[Sequence[float]]) -> str:
+def head(codes: Sequence[Code]) -> str:
+    columns = [f"{each.name} (rounds)" for each in codes] + ["ratio"] * len(codes[1:])
+    return f"| three nodes | {' | '.join(columns)} |\n|:--|{'--:|' * len(columns)}"
+
+
+def line(name: str, results: Sequence[Sequence[float]], *, ratio_digits: int = 2) -> str:
     """A row of the table, from each build's rounds. Ratios divide the first build's mean by the others'."""
     cells = [f"{mean(each):,.0f} ({min(each):,.0f} to {max(each):,.0f})" for each in results]
-    cells += [f"{mean(results[0]) / mean(each):.2f}" if any(each) else "" for each in results[1:]]
+    cells += [
+        f"{mean(results[0]) / mean(each):.{ratio_digits}f}" if any(each) else "" for each in results[1:]
+    ]
     return f"| {name} | {' | '.join(cells)} |"

@@ -122,3 +122,12 @@ def processor_s(pid: int, *, with_ended_children: bool = False) -> float:
     """Processor time that a process has used so far (utime and stime in proc(5))."""
     fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
     return sum(map(int, fields[11 : 15 if with_ended_children else 13])) / os.sysconf("SC_CLK_TCK")
+
+
+def tree_processor_s(pid: int) -> float:
+    """Processor time of a process and all its descendants, including those that have ended."""
+    total_s = processor_s(pid, with_ended_children=True)
+    for child in children(pid):
+        with suppress(FileNotFoundError, ProcessLookupError):  # It has just ended.
+            total_s += tree_processor_s(child)
+    return total_s

@@ -133,6 +133,17 @@ class Stele:
     def pids(self) -> Sequence[int]:
         return [node["pid"] for node in self._ready()["nodes"]]
 
+    def processor_s(self) -> float:
+        """Of the demo with its gateway, nodes and workers."""
+        return 0.0 if self._demo is None else processes.tree_processor_s(self._demo.pid)
+
+    def dsn(self, ledger: str) -> str:
+        """The address of a ledger at the demo's gateway, which starts at the first connection."""
+        gateway = self._ready()["nodes"][0].get("postgres")
+        if gateway is None:
+            raise BenchmarkError("the demo has no gateway: install the extra `gateway`")
+        return f"postgresql://bench@{gateway}/{ledger}"
+
     def replication_ports(self) -> Sequence[int]:
         return range(self._port + 100, self._port + 100 + self._nodes)
 

@@ -194,11 +194,7 @@ class Node:
 
     def processor_s(self) -> float:
         """Of the node and its workers, including those that have ended."""
-        total_s = processes.processor_s(self.pid, with_ended_children=True)
-        for worker in processes.children(self.pid):
-            with suppress(OSError):  # It has just ended.
-                total_s += processes.processor_s(worker)
-        return total_s
+        return processes.tree_processor_s(self.pid)
 
     def memory_bytes(self) -> int:
         """The highest resident memory of the node without its workers, over all its starts."""
