@@ -18,6 +18,7 @@ from node.ledger.committer import Overloaded
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.transaction import Key, Transaction
 from node.ledger.turns import Turns
+from storage.commands import Transact
 from storage.view import View
 
 SESSIONS_MAX = 1_000
@@ -158,10 +159,18 @@ class Sessions:
 
     def end_turns(self, transaction: Transaction) -> None:
         """Remove a transaction permanently from the queues for contended documents."""
-        waiter, transaction.waiter = transaction.waiter, None
-        if waiter is not None:
-            waiter.wait_left_s = 0
-            self.turns.release(waiter)
+        if transaction.waiter is not None:
+            self.turns.release(transaction.waiter)
+
+    async def refuse(self, transaction: Transaction, command: Transact, condition: int | None) -> None:
+        """Tell the queues that a commit was refused. Delays the refusal of a slow transaction (turns.py).
+
+        A single statement has no session, and needs no long turn: its reruns lock its tables.
+        """
+        if transaction.waiter is not None and command.tx in self._open:
+            await self.turns.refuse(transaction.waiter, command, condition)
+        else:
+            self.turns.note_conflict(command, condition)
 
     def end_own(self, tx: bytes, ledger: str, principal: str) -> None:
         """End the principal's transaction, if it is open on this ledger.

@@ -271,7 +271,7 @@ class SessionCommands:
             # check first.
             conflict = self.writer.store.machine.read_conflict(command)
             if conflict is not None:
-                self.transactions.turns.note_conflict(command, conflict.condition)
+                await self.transactions.refuse(transaction, command, conflict.condition)
                 _check(conflict)
         if not is_block:
             return

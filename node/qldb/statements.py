@@ -42,6 +42,12 @@ from storage.index.definition import check as check_index
 from storage.journal.blocks import decode_leaf
 from storage.view import View
 
+QLDB_TURN_WAIT_S_MAX = 25.0
+"""The total time that a transaction queues for contended documents.
+
+Drivers give up after a few conflicts, so a transaction waits for most of its lifetime.
+"""
+
 # A block's address as a parameter or an Ion literal, and the ids of a table and a document.
 _redaction = re.compile(
     r"\s*EXEC\s+REDACT_REVISION\s+(?:\?|`([^`]*)`)\s*,\s*(?:\?|'(\w+)')\s*,\s*(?:\?|'(\w+)')\s*;?\s*",
@@ -136,7 +142,13 @@ class DriverStatements:
             open_.tables_shown.update(reads.names.intersection(each.name for each in tables if each.may_read))
             return found
 
-        found = await self.writer.read_in_turn(transaction, sender.principal, read)
+        found = await self.writer.read_in_turn(
+            transaction,
+            sender.principal,
+            read,
+            wait_s_max=QLDB_TURN_WAIT_S_MAX,
+            unless_gone=sender.unless_gone,
+        )
         if isinstance(found.schema_change, SchemaChange):
             row = self._define(sender, transaction.view, open_, found.schema_change)
             if isinstance(found.schema_change, CreateTable):

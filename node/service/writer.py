@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Literal, Protocol, TypeVar
 
@@ -23,6 +24,7 @@ from node.ledger.ledger_acts import LedgerActs
 from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
+from node.ledger.turns import TURN_WAIT_S_MAX
 from node.problems import Problem
 from node.service.authors import principal_in
 from node.service.constraint_validation import InvalidDocument, Validation
@@ -183,7 +185,7 @@ class Writer:
             finally:
                 self.sessions.end_turns(turn)
             if isinstance(outcome, Refused):
-                turns.note_conflict(command, outcome.condition)
+                await self.sessions.refuse(turn, command, outcome.condition)
             return outcome
         if turn is None or not turns:
             return await self._unless_abandoned(submit, command)
@@ -421,18 +423,25 @@ class Writer:
             return await self.committer.submit(replace(command, ignores_deletions=False))
 
     async def read_in_turn(
-        self, transaction: Transaction, principal: Principal, read: Callable[[], Awaitable[T]]
+        self,
+        transaction: Transaction,
+        principal: Principal,
+        read: Callable[[], Awaitable[T]],
+        *,
+        wait_s_max: float = TURN_WAIT_S_MAX,
+        unless_gone: Callable[[], AbstractAsyncContextManager[None]] = nullcontext,
     ) -> T:
         """Run a transaction's read, and queue for any contended document or range that it reads.
 
         After a wait, `read` is called again on the newest state, so its only effect must be to add to the
         read set. It queues only in tables that `principal` may write, so that read access is not enough to
-        delay other writers.
+        delay other writers. `wait_s_max` limits the sum of the transaction's waits. `unless_gone` ends a
+        wait when the client leaves, so that no turn is spent on a dead client.
         """
         turns, ledger = self.sessions.turns, transaction.view.ledger
         for _ in range(TURNS_PER_READ_MAX):
             waiter = transaction.waiter
-            if waiter is None or not turns:
+            if waiter is None or not turns or not waiter.may_wait(wait_s_max):
                 break
             before = transaction.reads.copy()
             found = await read()
@@ -443,7 +452,8 @@ class Writer:
             )
             if subject is None:
                 return found
-            await turns.take(waiter, subject)
+            async with unless_gone():
+                await turns.take(waiter, subject, wait_s_max)
             view = transaction.view
             checked = Transact(ledger, b"", 0, "", (), earlier, view.seq, ledger_id=view.ledger_id)
             conflict = self.store.machine.read_conflict(checked)
