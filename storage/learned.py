@@ -8,6 +8,8 @@ The row has these results:
 
 - the survey of each index. Without it, the node reads the table in the background, and a sorted query may
   have to finish that scan;
+- the survey of each table's keys. Without it, the node reads them in the background if the table has a
+  primary key, and a query in key order may have to finish that scan;
 - the oldest erasure that is still in the files. Without it, the start reads all erasures;
 - the oldest erasure whose attachments may remain. Without it, the node reads all erasures in the background;
 - the oldest block not yet searched for expired idempotency keys. Without it, the node reads the old blocks in
@@ -21,7 +23,7 @@ from __future__ import annotations
 
 import logging
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from hashlib import sha256
 
 import msgspec
@@ -30,13 +32,15 @@ from stele.format.errors import FormatError
 from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.merkle import leaf_hash
 from stele.query.values.indexed import Contents
+from stele.query.values.key_ranges import KeyShapes
 from stele.rules.index_layout import Document
-from storage import keys, rows
+from storage import keys, limits, rows
 from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.definition import Index, surveyed
 from storage.index.survey import Survey
-from storage.journal.blocks import Journal, decode_leaf
+from storage.journal.blocks import Journal, Leaf, decode_leaf
+from storage.key_survey import KeySurvey
 from storage.ledger_state import LedgerState, TableState, stored_block, stored_blocks
 
 UNREADABLE = (InvariantBroken, FormatError, msgspec.MsgspecError, struct.error, ValueError, LookupError)
@@ -44,6 +48,9 @@ UNREADABLE = (InvariantBroken, FormatError, msgspec.MsgspecError, struct.error, 
 
 _VERSION = b"learned-1"
 """Part of the checksum. Change it when `Survey` records other things, so that older rows are ignored."""
+
+_LATER_BLOCKS_MAX = 20_000
+"""Beyond this, a start drops the surveys of keys. Release 0.7.0 may write for long without saving the row."""
 
 _log = logging.getLogger(__name__)
 
@@ -67,12 +74,20 @@ class Learned(msgspec.Struct, frozen=True, array_like=True):
     swept_size: int = 0
     surveys: dict[tuple[int, int], SavedSurvey] = {}
     """By the numbers of table and index."""
+    key_surveys: dict[int, tuple[str | None, KeyShapes]] = {}
+    """By the number of the table. Release 0.7.0 ignores this member, and drops it when it saves."""
 
 
 def save_learned(disk: Disk, state: LedgerState) -> None:
     """Write a ledger's row without a sync, if it has changed. Call between Raft entries."""
     surveys = {(table.number, index.number): _saved(index) for table, index in kept_indexes(state)}
-    learned = Learned(state.size, _cleared_size(state), state.examined_size, state.swept_size, surveys)
+    of_keys = {
+        table.number: (table.key_survey.after, table.key_survey.shapes)
+        for table in state.tables.values()
+        if table.key_survey.after != "" and table.revisions > limits.SCAN_LIMIT_MAX
+    }
+    sizes = state.size, _cleared_size(state), state.examined_size, state.swept_size
+    learned = Learned(*sizes, surveys, of_keys)
     if learned == Learned(state.size):
         return
     body = msgspec.msgpack.encode(learned)
@@ -108,7 +123,12 @@ def restore_surveys(disk: Disk, state: LedgerState) -> None:
     """Give a newly loaded ledger its saved surveys, and add the blocks written since."""
     learned = load_learned(disk, state)
     restored: dict[str, list[tuple[Index, Survey]]] = {}
+    of_keys: dict[str, tuple[TableState, KeySurvey]] = {}
     end = learned.size
+    for table in state.tables.values():
+        if table.number in learned.key_surveys and table.last_seq - learned.size < _LATER_BLOCKS_MAX:
+            of_keys[table.id] = table, KeySurvey(*learned.key_surveys[table.number])
+            end = max(end, table.last_seq + 1)
     for table, index in kept_indexes(state):
         saved = learned.surveys.get((table.number, index.number))
         if saved is not None and saved.types == _types_of(index):
@@ -119,15 +139,21 @@ def restore_surveys(disk: Disk, state: LedgerState) -> None:
             restored.setdefault(table.id, []).append((index, survey))
             end = max(end, table.last_seq + 1)
     try:
-        for table_id, document in _written(disk, state, range(learned.size, end), set(restored)):
-            for index, survey in restored[table_id]:
-                surveyed(survey, index.layout, document)
+        for leaf, payload in _written(disk, state, range(learned.size, end), restored, of_keys):
+            if leaf.table in of_keys:
+                of_keys[leaf.table][1].note(leaf.key)
+            if payload and leaf.table in restored:
+                document = Document(payload)
+                for index, survey in restored[leaf.table]:
+                    surveyed(survey, index.layout, document)
     except UNREADABLE as error:
-        _log.warning("ledger %r: ignoring the saved surveys of indexes: %s", state.name, error)
+        _log.warning("ledger %r: ignoring the saved surveys: %s", state.name, error)
         return
     for of_table in restored.values():
         for index, survey in of_table:
             index.survey = survey
+    for table, key_survey in of_keys.values():
+        table.key_survey = key_survey
 
 
 def kept_indexes(state: LedgerState) -> list[tuple[TableState, Index]]:
@@ -135,15 +161,18 @@ def kept_indexes(state: LedgerState) -> list[tuple[TableState, Index]]:
     return [(table, index) for table in state.indexed.values() for index in table.kept_indexes]
 
 
-def _written(disk: Disk, state: LedgerState, seqs: range, tables: set[str]) -> Iterator[tuple[str, Document]]:
-    """Yield (table id, document) for each unerased put of these blocks into these tables."""
-    journal, members = Journal(disk, state), [rows.table_member(each) for each in tables]
+def _written(
+    disk: Disk, state: LedgerState, seqs: range, indexed: Iterable[str], others: Iterable[str]
+) -> Iterator[tuple[Leaf, bytes]]:
+    """Yield the leaves of the blocks that write these tables, with contents if they write an indexed one."""
+    journal = Journal(disk, state)
+    members, other_members = ([*map(rows.table_member, each)] for each in (indexed, others))
     for _, block in stored_blocks(disk, state.number, seqs.start, seqs.stop):
         ends = b"".join(block.leaf_ends)
         if any(each in ends for each in members):
-            for leaf, row in journal.revisions(block):
-                if row.payload and (table_id := decode_leaf(leaf).table) in tables:
-                    yield table_id, Document(row.payload)
+            yield from ((decode_leaf(leaf), row.payload) for leaf, row in journal.revisions(block))
+        elif any(each in ends for each in other_members):
+            yield from ((decode_leaf(leaf), b"") for leaf in block.leaves)
 
 
 def _saved(index: Index) -> SavedSurvey:

@@ -27,6 +27,7 @@ from storage.errors import InvariantBroken, LedgerUnknown
 from storage.index.change_log import NO_LOG, Bounds
 from storage.index.definition import Index
 from storage.journal.tree import TILE_SIZE_BYTES, JournalTree, TileCache
+from storage.key_survey import KeySurvey
 from storage.lifecycle import Phase
 from storage.outcomes import Committed
 from storage.statemap.state_map import StateMap
@@ -103,6 +104,7 @@ class TableState:
     kept_indexes: tuple[Index, ...] = ()
     """Indexes that writes maintain."""
     index_log: Bounds = NO_LOG
+    key_survey: KeySurvey = field(default_factory=KeySurvey, compare=False)
     is_writable: bool = field(init=False)
     """Whether clients may write: the table is neither dropped nor a system table."""
     restricts_writes: bool = field(init=False)
@@ -295,7 +297,9 @@ class LedgerState:
             return table
         if table is not None and table.entry.erase_after_days is not None and table.size_bytes:
             self.replaced[table.id] = table
-        self.tables[entry.name] = TableState(entry.name, seq, self.row, entry)
+        self.tables[entry.name] = TableState(
+            entry.name, seq, self.row, entry, key_survey=KeySurvey(after=None)
+        )
         return self.tables[entry.name]
 
     def note_indexes(self) -> None:

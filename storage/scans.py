@@ -8,8 +8,9 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator
 from itertools import islice
-from typing import Literal, NamedTuple, TypeVar
+from typing import Generic, Literal, NamedTuple, TypeVar
 
+from stele.query.values.key_ranges import KeyRange
 from storage import keys, limits, rows
 from storage.database.disk import Disk
 
@@ -27,6 +28,7 @@ _SUFFIX = keys.REVISION_SUFFIX_SIZE_BYTES
 _HEAD = rows.REVISION_HEAD_SIZE_BYTES
 _FIRST_VERSION = bytes(8)
 _CONTROL = re.compile("[\x00-\x1f]")
+_ALL_KEYS = KeyRange()
 
 _new_tuple = tuple.__new__
 """Makes a named tuple in half the time of its constructor."""
@@ -77,6 +79,14 @@ class RevisionPlace(NamedTuple):
     leaf_index: int
 
 
+class Sifted(NamedTuple, Generic[_T]):
+    """A page of a scan. `after` continues it, or is None at the end. `skipped` counts keys left out."""
+
+    found: list[_T]
+    after: str | None
+    skipped: int
+
+
 def content_of(key: str, place: bytes, row: bytes) -> Content:
     return key, row[_HEAD:]
 
@@ -100,27 +110,40 @@ def live_documents(
     limit: int,
     size_bytes_max: int,
     make: Make[_T],
-) -> tuple[list[_T], str | None]:
+    within: KeyRange = _ALL_KEYS,
+    needle: bytes = b"",
+) -> Sifted[_T]:
     """A page of a table's live documents as of block `seq`, in key order (`View.scan`).
 
-    `base` is the table's row key prefix. Also returns the next page's `after`, None on the last page.
+    `base` is the table's row key prefix. Documents without the bytes `needle` are skipped, and count towards
+    `limit`. In a bounded range, deleted documents and keys of other lengths count as skipped.
     """
     if _CONTROL.search(prefix):
-        return [], None  # Keys have no control characters, which separate the parts of a row's key.
-    end = keys.end_of(base + prefix.encode())
+        return Sifted(
+            [], None, 0
+        )  # Keys have no control characters, which separate the parts of a row's key.
+    first, end = _bounds(base, prefix, within)
+    length_min, length_max, long_stem = within.length_min, within.length_max, ""
     newest_place, key_at = keys.revision_suffix(seq, LEAF_MAX), len(base)
     found: list[_T] = []
-    size_bytes = 0
+    size_bytes = lacking = unfit = 0
     rows_left, read_bytes_left = limits.SCAN_ROWS_MAX, 2 * limits.SCAN_SIZE_BYTES_MAX
-    start: bytes | None = base + max(prefix.encode(), _behind(after))
+    start: bytes | None = max(first, base + _behind(after))
     while start is not None:
         walk, start = disk.walk(start, end), None
         for place, stored in walk:
             if rows_left <= 0 or read_bytes_left <= 0:
-                return found, after
+                return Sifted(found, after, lacking + unfit)
             rows_left -= 1
             read_bytes_left -= len(stored)
             key = place[key_at : -_SUFFIX - 1].decode()
+            if len(key) > length_max:
+                after, unfit = key, unfit + 1
+                if key.startswith(long_stem) and long_stem:  # A step is cheaper than a seek for a lone key.
+                    start = keys.end_of(base + long_stem.encode())
+                    break
+                long_stem = key[:length_max]
+                continue
             if not stored.startswith(_FIRST_VERSION):
                 older = _few_older(walk, place, stored)
                 if older is None:
@@ -133,50 +156,73 @@ def live_documents(
                     read_bytes_left -= len(each[1])
                     if place[-_SUFFIX:] < newest_place:
                         place, stored = each
-            if place[-_SUFFIX:] >= newest_place and rows.is_live(stored):
+            if place[-_SUFFIX:] < newest_place or len(key) < length_min or not rows.is_live(stored):
+                unfit += within is not _ALL_KEYS
+            elif len(found) + lacking >= limit:
+                return Sifted(found, after, lacking + unfit)
+            elif needle and stored.find(needle, _HEAD) < 0:
+                lacking += 1
+            else:
                 size_bytes += len(stored) - _HEAD
-                if len(found) >= limit or (size_bytes > size_bytes_max and found):
-                    return found, after
+                if size_bytes > size_bytes_max and found:
+                    return Sifted(found, after, lacking + unfit)
                 found.append(make(key, place, stored))
             after = key
             if start is not None:
                 break
-    return found, None
+    return Sifted(found, None, lacking + unfit)
 
 
 def live_documents_backwards(
-    disk: Disk, base: bytes, seq: int, *, prefix: str, before: str, limit: int, size_bytes_max: int
-) -> tuple[list[Revision], str | None]:
-    """A page of a table's live documents as of block `seq`, in descending key order.
-
-    `base` is the table's row key prefix. Also returns the next page's `before`, None on the last page.
-    """
+    disk: Disk,
+    base: bytes,
+    seq: int,
+    *,
+    prefix: str,
+    after: str,
+    limit: int,
+    size_bytes_max: int,
+    make: Make[_T],
+    within: KeyRange = _ALL_KEYS,
+) -> Sifted[_T]:
+    """Like `live_documents`, in descending key order. The page begins below the key `after`."""
     if _CONTROL.search(prefix):
-        return [], None
-    start = base + prefix.encode()
-    end = keys.end_of(start)
-    if before:
-        end = min(end, base + (_behind(before) if _CONTROL.search(before) else before.encode()))
+        return Sifted([], None, 0)
+    start, end = _bounds(base, prefix, within)
+    if after:
+        end = min(end, base + _from(after))
     newest_place, stored = keys.revision_suffix(seq, LEAF_MAX), disk.frozen()
-    found: list[Revision] = []
-    size_bytes, read_bytes_left = 0, 2 * limits.SCAN_SIZE_BYTES_MAX
+    found: list[_T] = []
+    size_bytes, skipped, read_bytes_left = 0, 0, 2 * limits.SCAN_SIZE_BYTES_MAX
     for _ in range(0, limits.SCAN_ROWS_MAX, _BACKWARD_COST_ROWS):
         oldest = stored.last(start, end)
         if oldest is None:
-            return found, None
+            return Sifted(found, None, skipped)
         end = oldest[0][:-_SUFFIX]
-        key = end[len(base) : -1].decode()
-        shown = next(stored.scan(end + newest_place, keys.end_of(end)), None)
-        if shown is not None and rows.is_live(shown[1]):
+        key, shown = end[len(base) : -1].decode(), None
+        if len(key) > within.length_max:
+            end = base + _behind(key[: within.length_max])
+        elif len(key) >= within.length_min:
+            shown = next(stored.scan(end + newest_place, keys.end_of(end)), None)
+        if shown is None or not rows.is_live(shown[1]):
+            skipped += 1
+        else:
             size_bytes += len(shown[1]) - _HEAD
             if len(found) >= limit or (size_bytes > size_bytes_max and found):
                 break
-            found.append(revision_of(key, *shown))
-        before = key
+            found.append(make(key, *shown))
+        after = key
         read_bytes_left -= len(oldest[1])
         if read_bytes_left <= 0:
             break
-    return found, before
+    return Sifted(found, after, skipped)
+
+
+def _bounds(base: bytes, prefix: str, within: KeyRange) -> tuple[bytes, bytes]:
+    """The first row key of the documents with `prefix` in a range, and the row key behind their last."""
+    end = keys.end_of(base + prefix.encode())
+    first = base + max(prefix.encode(), _from(within.low))
+    return first, min(end, base + _behind(within.high)) if within.high else end
 
 
 def revisions_between(
@@ -269,6 +315,11 @@ def _few_older(walk: Iterator[_Row], place: bytes, newest: bytes) -> list[_Row] 
         return None
     older = [*islice(walk, count)]
     return older if older and older[-1][0].startswith(place[:-_SUFFIX]) else None
+
+
+def _from(key: str) -> bytes:
+    """The row key suffix at which the documents from `key` on begin."""
+    return _behind(key) if _CONTROL.search(key) else key.encode()
 
 
 def _behind(key: str) -> bytes:

@@ -7,11 +7,13 @@ first row of a document at or below the view's seq is the revision that the view
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from itertools import islice
 from typing import Literal, NamedTuple, TypeVar
 
 from stele.format.index_keys import Range
 from stele.format.names import split_table_id
+from stele.query.values.key_ranges import KeyRange
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
 from stele.rules.references import References
@@ -36,6 +38,7 @@ from storage.index.reading import (
 from storage.index.removed_entries import departures_of
 from storage.index.survey import Survey
 from storage.index.totals import total_as_of
+from storage.key_survey import KeySurvey
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
     CATALOGUE_TABLE,
@@ -48,6 +51,7 @@ from storage.scans import (
     LEAF_BITS,
     LEAF_MAX,
     Make,
+    Sifted,
     content_of,
     live_documents,
     live_documents_backwards,
@@ -337,16 +341,17 @@ class View:
     def scan_backwards(self, table: str, prefix: str, before: str, limit: int, size_bytes_max: int) -> Page:
         """Like `scan`, in descending order: from the last key, or from the one that precedes `before`."""
         base = self._active(table).revisions_prefix
-        page = live_documents_backwards(
+        found, after, _ = live_documents_backwards(
             self._disk,
             base,
             self.seq,
             prefix=prefix,
-            before=before,
+            after=before,
             limit=limit,
             size_bytes_max=size_bytes_max,
+            make=revision_of,
         )
-        return Page(*page)
+        return Page(found, after)
 
     def contents(
         self, table: str, prefix: str, after: str, limit: int, size_bytes_max: int
@@ -356,6 +361,29 @@ class View:
         Returns the page, and the `after` key for the next page, or None at the end.
         """
         return self._page(self._active(table), prefix, after, limit, size_bytes_max, content_of)
+
+    def containing(
+        self, table: str, needle: bytes, after: str, limit: int, size_bytes_max: int
+    ) -> Sifted[Content]:
+        """Like `contents`, but skips the documents that lack the bytes `needle`."""
+        read = partial(live_documents, self._disk, self._active(table).revisions_prefix, self.seq, prefix="")
+        return read(after=after, limit=limit, size_bytes_max=size_bytes_max, make=content_of, needle=needle)
+
+    def between(
+        self, table: str, wanted: KeyRange, after: str, limit: int, size_bytes_max: int
+    ) -> Sifted[Content]:
+        """Like `contents`, for a range of keys in its direction."""
+        scan = live_documents_backwards if wanted.descending else live_documents
+        read = partial(scan, self._disk, self._active(table).revisions_prefix, self.seq, prefix="")
+        return read(after=after, limit=limit, size_bytes_max=size_bytes_max, make=content_of, within=wanted)
+
+    def key_survey(self, table: str) -> KeySurvey | None:
+        """The survey of a table's keys, advanced by a page; None if another table has the name now."""
+        now, then = self._state.tables.get(table), self._active(table)
+        if now is None or now.number != then.number:
+            return None
+        now.key_survey.advance(self._disk, now.current_prefix)
+        return now.key_survey
 
     def indexes(self, table: str) -> list[IndexInfo]:
         """The indexes that a table has now, and whether this view can use them. Raises as `get`."""
@@ -613,7 +641,7 @@ class View:
         size_bytes_max: int,
         make: Make[_T],
     ) -> tuple[list[_T], str | None]:
-        return live_documents(
+        found, following, _ = live_documents(
             self._disk,
             table.revisions_prefix,
             self.seq,
@@ -623,6 +651,7 @@ class View:
             size_bytes_max=size_bytes_max,
             make=make,
         )
+        return found, following
 
 
 def _stem(table: TableState, key: str) -> bytes:

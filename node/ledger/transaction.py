@@ -9,7 +9,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from operator import attrgetter, itemgetter
+from operator import attrgetter, gt, itemgetter, lt
 from types import MappingProxyType
 from typing import Literal, NamedTuple
 
@@ -21,6 +21,7 @@ from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
 from node.stamps import Stamps
 from stele.format.block import statements_information
 from stele.format.index_keys import end_of
+from stele.query.values.key_ranges import KeyRange
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
 from stele.rules.errors import RuleBroken
@@ -34,8 +35,10 @@ from storage.errors import TableDropped, TableUnknown
 from storage.index.definition import surveyed
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
+from storage.key_survey import KeySurvey
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX, SCAN_SIZE_BYTES_MAX
+from storage.scans import Sifted
 from storage.view import Content, Page, Revision, View
 
 _key_of = attrgetter("key")
@@ -253,6 +256,37 @@ class Transaction:
         if remembers:
             self.remember_keys(table, prefix, after, end)
         return found, end
+
+    def between(
+        self, table: str, wanted: KeyRange, after: str, limit: int, size_bytes_max: int
+    ) -> Sifted[Content]:
+        """Read a page of a range of keys, as `View.between`, with the transaction's own writes.
+
+        The whole table enters the read set, because a new integer in the range may have any key.
+        """
+        self.remember_keys(table)
+        found, end, skipped = self._view.between(table, wanted, after, limit, size_bytes_max)
+        written, precedes = self._writes.get(table, {}), gt if wanted.descending else lt
+        found = [each for each in found if each[0] not in written]
+        found += [
+            (key, payload)
+            for key, payload in written.items()
+            if payload is not None
+            and wanted.has(key)
+            and (not after or precedes(after, key))
+            and (end is None or not precedes(end, key))
+        ]
+        found.sort(reverse=wanted.descending)
+        count = _fitting([Document(*each, None) for each in found], limit, size_bytes_max)
+        return Sifted(found[:count], end if count == len(found) else found[count - 1][0], skipped)
+
+    def with_keys(self, table: str, survey: KeySurvey) -> KeySurvey:
+        """Copy a finished survey of a table's keys, and add the keys that this transaction writes."""
+        self.remember_keys(table)  # The survey may show that there is nothing to read.
+        found = KeySurvey(None, survey.shapes)
+        for key in self._writes.get(table, {}):
+            found.note(key)
+        return found
 
     def remember_found(self, table: str, key: str) -> None:
         """Add a key found through an index to the read set, as if it had been read by key.

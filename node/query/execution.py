@@ -248,7 +248,9 @@ def execute(
         warn,
         read_ahead,
         prefers_speed=prefers_speed,
-        reads_whole_histories=ask.is_cosigned,  # Replicas of 0.6.0 must sign the same warnings.
+        is_cosigned=ask.is_cosigned,
+        # MissedFieldCheck must see all documents if a path has a dot.
+        tests_bytes=prefers_speed and not any("." in ".".join(each) for each in paths),
         warn_of_erasure=context.warn,
     )
     if planned.past_tables or ask.as_of_us is not None:

@@ -11,7 +11,7 @@ from itertools import pairwise
 
 from msgspec.json import decode
 
-from node.query.pages import DocumentRead, Page, Wanted
+from node.query.pages import Between, DocumentRead, Page, Wanted
 from stele.query.missed import UNPARSED, Names, dotted_warning, spellings_in, unparsed_warning
 from stele.query.plan.past import History, Snapshot
 from stele.query.values.names import fold
@@ -28,7 +28,7 @@ class MissedFieldCheck:
         self._reported: set[Names] = set()
 
     def examine(self, wanted: Wanted, page: Page) -> None:
-        if not isinstance(wanted, DocumentRead):
+        if not isinstance(wanted, DocumentRead | Between):
             return
         past, paths = wanted.past, self._paths
         of_revisions = isinstance(past, History) or (isinstance(past, Snapshot) and past.committed)

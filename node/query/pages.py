@@ -10,6 +10,7 @@ from stele.format.limits import INTEGER_MAX
 from stele.query.plan.journal import Walk
 from stele.query.plan.past import History, JournalRange, Past, Snapshot
 from stele.query.values.indexed import Contents
+from stele.query.values.key_ranges import KeyRange, KeyShapes
 from stele.rules.declaration import Declaration
 
 _Ranges = tuple[tuple[bytes, bytes], ...]
@@ -58,6 +59,21 @@ class Scan(_Read, frozen=True):
     """If set, the scan skips documents that certainly lack this field. Such a scan only serves to resolve an
     identifier in the statement, so its documents do not count as read.
     """
+    needle: bytes = b""
+    """The scan may skip documents that lack these bytes. They count as read."""
+
+
+class Between(_Read, frozen=True):
+    """Requests the documents in a range of keys, continuing from the cursor `after`."""
+
+    keys: KeyRange
+    after: str = ""
+
+
+class SurveyKeys(_Request, frozen=True):
+    """Asks for the summary of a table's keys. The node may read a page of keys to find out."""
+
+    past: Snapshot | None
 
 
 class ByIndex(_Read, frozen=True):
@@ -173,8 +189,10 @@ DocumentRead = ByKey | ByVersions | Scan | ByIndex
 
 Wanted = (
     DocumentRead
+    | Between
     | HasTarget
     | SurveyIndex
+    | SurveyKeys
     | WatchRanges
     | HoldIndex
     | WeighRanges
@@ -203,7 +221,7 @@ class Page(msgspec.Struct, frozen=True):
     `place`. For revisions in QLDB's format, `outlines` has their blocks as Ion text without documents.
 
     A finished `SurveyIndex` sets `contents`: which kinds of values in each indexed field need special
-    comparison. An unfinished survey sets `after` if it can continue.
+    comparison. A finished `SurveyKeys` sets `shapes`. An unfinished survey sets `after` if it can continue.
     """
 
     documents: list[tuple[str, bytes]]
@@ -231,6 +249,9 @@ class Page(msgspec.Struct, frozen=True):
     numbers: Sequence[int] = ()
     warnings: Sequence[str] = ()
     times_ascend: bool = False
+    shapes: KeyShapes | None = None
+    skipped: int = 0
+    """The number of keys that were examined, and left out."""
 
     @property
     def count(self) -> int:

@@ -86,15 +86,17 @@ class Tables(dict[str | Past, Documents]):
         read_ahead: ReadAhead = lambda wanted: None,
         *,
         prefers_speed: bool = False,
-        reads_whole_histories: bool = False,
+        is_cosigned: bool = False,
+        tests_bytes: bool = False,
         warn_of_erasure: Callable[[str], None] = lambda warning: None,
     ) -> None:
         """Make the tables in `found` readable for one statement.
 
         `missing_indexes` maps a table to the statement that creates its missing index. Scanning more than
         `scanned_max` documents of such a table calls `warn`, or raises IndexMissing if `warn` is None.
-        `prefers_speed` allows reading extra documents to save time. With `reads_whole_histories`, ORDER BY
-        with LIMIT skips no revision.
+        `prefers_speed` allows reading extra documents to save time. If `is_cosigned`, LIMIT and ranges of
+        primary keys skip nothing, so that replicas of all releases sign the same warnings. With
+        `tests_bytes`, the node may skip documents whose bytes cannot match a filter.
         """
         super().__init__()
         self._ask = read_pages
@@ -104,7 +106,7 @@ class Tables(dict[str | Past, Documents]):
         self._warn = warn
         self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
-        self._reads_whole_histories = reads_whole_histories
+        self._is_cosigned, self._tests_bytes = is_cosigned, tests_bytes
         self._scanned: Counter[str] = Counter()
         self._taken_keys: dict[str, set[str]] = defaultdict(set)
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
@@ -140,7 +142,7 @@ class Tables(dict[str | Past, Documents]):
     def _read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
         pages = self._ask(wanted)
         for each, page in zip(wanted, pages, strict=False):
-            self._count(each, len(page.documents))
+            self._count(each, page.count + page.skipped)
             if page.is_key_taken and isinstance(each, ByKey):
                 self._taken_keys[each.table].add(each.key)
         return pages
@@ -185,8 +187,11 @@ class Tables(dict[str | Past, Documents]):
             )
             found.indexes, found.is_large = indexes, schema.documents > KEPT_DOCUMENTS_MAX
             found.count_entries = indexes.count_entries
-            if not self._reads_whole_histories:
-                found.revisions = reader.revisions
+            found.expect = reader.expect
+            if not self._is_cosigned:
+                found.revisions, found.keys = reader.revisions, reader
+            if self._tests_bytes:
+                found.containing = reader.containing
             if self._prefers_speed:
                 found.in_any_order = reader.in_any_order
             if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.

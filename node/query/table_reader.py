@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from node import limits
 from node.query.codec import Codec
 from node.query.pages import (
+    Between,
     ByIndex,
     ByKey,
     ByVersions,
@@ -20,12 +21,14 @@ from node.query.pages import (
     ReadAhead,
     ReadPages,
     Scan,
+    SurveyKeys,
     TimesAscend,
     WalkChanges,
     WeighRanges,
     history_after,
 )
 from node.query.revisions import members_in, read_revisions
+from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
@@ -36,6 +39,7 @@ from stele.query.syntax.tree import Name
 from stele.query.values import ranges
 from stele.query.values.documents import read_page
 from stele.query.values.indexed import Declared
+from stele.query.values.key_ranges import KeyRange, KeyShapes
 from stele.query.values.model import Value
 from stele.query.values.order import TEXT
 from stele.query.values.projection import COMPLETION, Projection
@@ -62,7 +66,7 @@ Fetching one revision's optional fields later costs about as much as including t
 """
 
 _Pair = tuple[str, Value]
-_Paged = TypeVar("_Paged", bound=DocumentRead | WalkChanges)
+_Paged = TypeVar("_Paged", bound=DocumentRead | Between | WalkChanges)
 
 
 class Link(NamedTuple):
@@ -86,6 +90,11 @@ class Pager:
 
     def __init__(self, link: Link) -> None:
         self._read_pages, self._read_ahead = link.read_pages, link.read_ahead
+        self._first_rows = QUERY_FIRST_PAGE_ROWS
+
+    def expect(self, rows: int) -> None:
+        """Size the first page of each range, because about `rows` documents will suffice."""
+        self._first_rows = max(1, min(rows, limits.QUERY_PAGE_ROWS))
 
     def pages(self, wanted: Sequence[_Paged]) -> Iterator[tuple[_Paged, Page]]:
         """Read the requested pages in order, each with its request.
@@ -94,7 +103,8 @@ class Pager:
         """
         begin, at_once = 0, 1
         while begin < len(wanted):
-            parts = [replace(each, rows=QUERY_FIRST_PAGE_ROWS) for each in wanted[begin : begin + at_once]]
+            rows = self._first_rows if len(wanted) == 1 else QUERY_FIRST_PAGE_ROWS
+            parts = [replace(each, rows=rows) for each in wanted[begin : begin + at_once]]
             pages = self._read_pages(parts)
             for part, page in zip(parts, pages, strict=False):
                 yield part, page
@@ -105,6 +115,10 @@ class Pager:
 
     def _later_pages(self, first: _Paged, page: Page) -> Iterator[tuple[_Paged, Page]]:
         rows_requested = first.rows
+        if (
+            first.rows != QUERY_FIRST_PAGE_ROWS
+        ):  # The expected rows may need only one more, to rule out a tie.
+            first = replace(first, rows=QUERY_FIRST_PAGE_ROWS // 4)
         following = self._following(first, page, rows_requested)
         while (wanted := following) is not None:
             (page,) = self._read_pages([wanted])
@@ -153,6 +167,21 @@ class TableReader(Pager):
 
     def all(self) -> Iterator[_Pair]:
         return self._documents([self._wanted])
+
+    def containing(self, text: str) -> Iterator[_Pair]:
+        return self._documents([replace(self._wanted, needle=canonicalize(text))])
+
+    def shapes(self, *, is_needed: bool) -> KeyShapes | None:
+        past = self._wanted.past if isinstance(self._wanted.past, Snapshot) else None
+        while True:  # Each request advances the node's scan of the keys.
+            (page,) = self._read_pages([SurveyKeys(self._wanted.table, past)])
+            if page.after is None or not is_needed:
+                return page.shapes
+
+    def between(self, wanted: KeyRange, spend: Callable[[int], None]) -> Iterator[_Pair]:
+        for request, page in self.pages([Between(self._wanted.table, wanted, past=self._wanted.past)]):
+            spend(page.count + page.skipped)
+            yield from self._decoded(request, page)
 
     def has_field(self, name: Name, is_in: Callable[[Value], bool]) -> bool:
         return any(is_in(each) for _, each in self._documents([replace(self._wanted, field=name.text)]))
@@ -254,7 +283,7 @@ class TableReader(Pager):
         members = self._wanted.members if completes_many else self._first_members
         return super()._following(replace(wanted, members=members), page, rows_requested)
 
-    def _decoded(self, wanted: DocumentRead, page: Page) -> Iterable[_Pair]:
+    def _decoded(self, wanted: DocumentRead | Between, page: Page) -> Iterable[_Pair]:
         declaration = page.declarations[0] if page.declarations else self._declaration
         if self._projection is None:
             return self._whole(page, declaration)

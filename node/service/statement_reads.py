@@ -18,6 +18,7 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.messages import StatementRequest
 from node.query.pages import (
+    Between,
     ByIndex,
     ByKey,
     ByVersions,
@@ -32,6 +33,7 @@ from node.query.pages import (
     PastDeclaration,
     Scan,
     SurveyIndex,
+    SurveyKeys,
     TakeNumbers,
     TimesAscend,
     Total,
@@ -152,6 +154,27 @@ class StatementReads:
                 survey = self.transaction.with_writes(wanted.table, wanted.index, survey)
         return Page([], contents=survey.contents)
 
+    async def _survey_keys(self, wanted: SurveyKeys) -> Page:
+        view = await self._view_of(wanted.table, wanted.past) if wanted.past else self.view
+        async with self.views.reads.slice():
+            survey = view.key_survey(wanted.table)
+            if survey is None or survey.after is not None:
+                return Page([], None if survey is None else "")
+            if self.transaction is not None and wanted.past is None:
+                survey = self.transaction.with_keys(wanted.table, survey)
+        return Page([], shapes=survey.shapes)
+
+    async def _between(self, wanted: Between) -> Page:
+        past = wanted.past if isinstance(wanted.past, Snapshot) else None
+        view = await self._view_of(wanted.table, past) if past else self.view
+        source = view if past or self.transaction is None else self.transaction
+        async with self.views.reads.slice():
+            documents, after, skipped = source.between(
+                wanted.table, wanted.keys, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+            )
+        declarations = [await self._declaration(wanted.table, past)] if past and documents else []
+        return Page(documents, after, declarations=declarations, skipped=skipped)
+
     def pages_for(self, ask: StatementRequest) -> ReadPage:
         """Return a function that reads pages for the statement, and records them for the read log."""
         notes = self.sender.read_notes
@@ -167,7 +190,9 @@ class StatementReads:
                 keys = None if wanted.walk.keys is None else sorted(wanted.walk.keys)
                 for name in dict(page.documents):
                     notes.examined(self.view.ledger, name, ask.statement, keys)
-            elif page.documents and wanted.table not in INFORMATION_SCHEMA:
+            elif (
+                page.documents or (page.skipped and isinstance(wanted, Scan))
+            ) and wanted.table not in INFORMATION_SCHEMA:
                 is_scan = isinstance(wanted, Scan) and not wanted.prefix
                 keys = None if is_scan else [key for key, _ in page.documents]
                 notes.examined(self.view.ledger, self._table(wanted.table), ask.statement, keys)
@@ -193,6 +218,10 @@ class StatementReads:
             case Scan():
                 page = await (self._of_past(wanted, wanted.past) if wanted.past else self._scan(wanted))
                 return page if wanted.field is None else _with_field(page, wanted.field)
+            case Between():
+                return await self._between(wanted)
+            case SurveyKeys():
+                return await self._survey_keys(wanted)
             case HasTarget(table, key):
                 return Page([], has_key=self._has_target(table, key))
             case SurveyIndex():
@@ -289,6 +318,11 @@ class StatementReads:
 
     async def _scanned(self, view: View, wanted: Scan) -> Page:
         async with self.views.reads.slice():
+            if wanted.needle:
+                documents, after, skipped = view.containing(
+                    wanted.table, wanted.needle, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+                )
+                return Page(documents, after, skipped=skipped)
             documents, after = view.contents(
                 wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
             )

@@ -1,4 +1,4 @@
-"""Finishes the surveys of indexes, and saves the results of long scans (storage/learned.py).
+"""Finishes the surveys of indexes and keys, and saves the results of long scans (storage/learned.py).
 
 Followers do both too, so that a new leader has nothing left to scan.
 """
@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable, Iterator
+from functools import partial
 
 import structlog
 
@@ -15,6 +17,7 @@ from node import limits
 from node.ledger.applied import Idle
 from node.ledger.pacing import RECENT_S, backlog_of
 from node.upkeep.attachment_cleanup import paced
+from stele.rules.keys import key_fields
 from storage.index.definition import Index
 from storage.learned import UNREADABLE, kept_indexes, save_learned
 from storage.ledger_state import LedgerState, TableState
@@ -53,23 +56,41 @@ async def keep_learned(store: Store, idle: Idle) -> None:
 
 
 async def finish_surveys(store: Store) -> None:
-    """Finish the surveys that were not saved whole. A later index is surveyed by its build."""
+    """Finish the surveys that were not saved whole. Later indexes and tables need no scan."""
     for state in [*store.machine.ledgers.values()]:
         for table, index in kept_indexes(state):
             try:
-                await _finish_survey(store, state, table, index)
+                await _paced(store, _steps_of_index(store, state, table, index))
             except UNREADABLE as error:
                 name = index.definition.name
                 _log.warning("cannot survey an index", ledger=state.name, index=name, reason=str(error))
+        for table in [*state.tables.values()]:
+            try:
+                await _paced(store, _steps_of_keys(store, state, table))
+            except UNREADABLE as error:
+                _log.warning("cannot survey a table", ledger=state.name, table=table.name, reason=str(error))
 
 
-async def _finish_survey(store: Store, state: LedgerState, table: TableState, index: Index) -> None:
-    busy_until_s = 0.0
+def _steps_of_index(
+    store: Store, state: LedgerState, table: TableState, index: Index
+) -> Iterator[Callable[[], None]]:
     while index.survey.after is not None and not state.deleted and index in table.kept_indexes:
+        page = limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
+        yield partial(store.view(state.name).continue_survey, table.name, index, *page)
+
+
+def _steps_of_keys(store: Store, state: LedgerState, table: TableState) -> Iterator[Callable[[], None]]:
+    """Few queries need the survey of a table without a primary key, so the first of them makes it."""
+    is_wanted = table.active and len(key_fields(table.entry.declaration)) == 1
+    while is_wanted and table.key_survey.after is not None and not state.deleted:
+        yield partial(table.key_survey.advance, store.engine, table.current_prefix)
+
+
+async def _paced(store: Store, steps: Iterator[Callable[[], None]]) -> None:
+    busy_until_s = 0.0
+    for step in steps:
         began_s, applied_index = time.perf_counter(), store.machine.applied_index
-        store.view(state.name).continue_survey(
-            table.name, index, limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
-        )
+        step()
         share = SURVEY_SHARE_BUSY if began_s < busy_until_s else SURVEY_SHARE_IDLE
         await asyncio.sleep((time.perf_counter() - began_s) * (1 / share - 1))
         if store.machine.applied_index != applied_index:

@@ -134,6 +134,7 @@ def write_revisions(
         table.size_bytes += len(payload)
         state.content_size_bytes += len(payload)
         if previous is None:
+            table.key_survey.note(operation.key)
             version = stored_prev = 0
             end = table.first_leaf_end if op == "put" else leaf_end(table.id, 0, op, None)
         else:

@@ -5,10 +5,11 @@ from functools import cache
 import pytest
 
 from tests.house.tree import ROOT
-from tests.releases import PREVIOUS, V0_2, V0_3
+from tests.query import keyed
+from tests.releases import PREVIOUS, V0_2, V0_3, V0_7
 from tests.releases.differential import aspects
 from tests.releases.differential.comparison import differences
-from tests.releases.differential.engines import outcomes_of, script_of
+from tests.releases.differential.engines import keyed_script_of, outcomes_of, script_of
 from tests.releases.differential.entries import EXPLAINING, FROM_0_2, PAGES
 
 SEEDS = (*range(8), 14, 15)
@@ -42,6 +43,16 @@ def between(tmp_path_factory):
 def test_each_difference_from_a_release_has_an_entry(between, release):
     lacking = [each for each in between(release, None) if each.unexplained(EXPLAINING[release])]
     assert not lacking, "\n".join(map(str, lacking[:5]))
+
+
+@pytest.mark.timeout(300)
+@pytest.mark.system
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, 8))])
+def test_the_order_of_a_primary_key_gives_the_outcomes_of_a_scan_in_0_7(tmp_path, seed):
+    scripts = [keyed_script_of(name, seed) for name in keyed.KINDS]
+    old, new = (outcomes_of(each, scripts, tmp_path) for each in (V0_7, None))
+    assert sum(bool(each.get("rows")) for each in old) > len(old) / 3
+    assert not (found := differences(scripts, old, new)), "\n".join(map(str, found[:5]))
 
 
 @pytest.mark.timeout(300)

@@ -92,6 +92,8 @@ async def play(client, untyped_client, script):
             block, operations = arguments
             writes = [Delete(*each[:2]) if each[2] is None else Put(*each) for each in operations]
             blocks[block] = (await ledger.write(writes)).seq
+        elif kind == "erase":
+            await ledger.erase(*arguments, "all", reason="a test", verify=False)
         else:
             await ledger.create_index(*arguments)
             async with asyncio.timeout(60):

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stele.query.plan.access_path import Access
-from stele.query.syntax.schema import Index, create_index
+from stele.query.plan.key_reading import KeyReading
+from stele.query.syntax.schema import Index, create_index, quoted
 from stele.query.syntax.tree import Sort, name_of
 
 
@@ -28,6 +29,7 @@ class Reading:
     totals: Index | None = None
     summed: str | None = None
     grouped: tuple[str, ...] = ()
+    by_key: KeyReading | None = None
 
     @property
     def missing_index(self) -> str | None:
@@ -41,6 +43,8 @@ class Reading:
             step = f"TOTAL {source} USING PROVABLE INDEX {self.totals.name}"
             step += f" ({self.conditions})" if self.conditions else ""
             return f"{step} GROUP BY {', '.join(self.grouped)}" if self.grouped else step
+        if self.by_key is not None:
+            return f"{'SEARCH' if self.by_key.terms else 'SCAN'} {source} USING {self.by_key.text}"
         index, narrowed = self.access.index, self.access.text
         verb = "SEARCH" if narrowed else "SCAN"
         if index is not None:
@@ -67,7 +71,8 @@ class Steps:
     def read(self, reading: Reading, name: str) -> None:
         self.readings.append(reading)
         self.add(reading.text(name))
-        if reading.missing_index is not None:
+        key = reading.by_key and reading.by_key.key
+        if reading.missing_index is not None and not (key and reading.wanted == (quoted(key.name),)):
             self._rows[-1]["missing_index"] = reading.missing_index
 
     def sort(self, order: Sequence[Sort], *, keeps_all: bool) -> None:

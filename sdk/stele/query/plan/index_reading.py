@@ -17,6 +17,7 @@ from stele.query.plan.terms import KEY, Steps, is_quoted
 from stele.query.syntax.schema import path_of
 from stele.query.values import ranges
 from stele.query.values.indexed import ANYTHING, NUMBER_TEXTS, Contents, IndexField, TimeTexts
+from stele.query.values.key_ranges import KeyRange, KeyShapes
 from stele.query.values.model import MISSING, Value, as_time, is_known, is_number
 from stele.query.values.names import fold, in_other_case
 from stele.query.values.number_texts import COMPARED, is_number_text
@@ -50,6 +51,18 @@ class Indexes(Protocol):
         ...
 
 
+class Keys(Protocol):
+    """A node's access to the keys of a table."""
+
+    def shapes(self, *, is_needed: bool) -> KeyShapes | None:
+        """The summary of the keys. None if it needs a scan of the keys, unless it `is_needed`."""
+        ...
+
+    def between(self, wanted: KeyRange, spend: Callable[[int], None]) -> Documents:
+        """Read a range. `spend` gets the number of keys that each page has examined."""
+        ...
+
+
 class RevisionWalk(NamedTuple):
     """The versions of one document from `oldest` to `newest`. `by_time`: their times must be in order."""
 
@@ -70,6 +83,11 @@ class IndexedTable(Table):
     """Counts the entries in sorted, disjoint ranges of an index. Returns None if documents must be read."""
     revisions: Callable[[RevisionWalk], Documents | None] | None = None
     """Reads a part of a history. Returns None if the whole history must be read."""
+    keys: Keys | None = None
+    containing: Callable[[str], Documents] | None = None
+    """Scans the table, but may skip documents that do not contain a string."""
+    expect: Callable[[int], None] | None = None
+    """Announces how many documents will probably suffice."""
 
 
 def documents_of(

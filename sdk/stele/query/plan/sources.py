@@ -22,7 +22,7 @@ from stele.query.plan.access_path import Access, Order, choose, order_of, wanted
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
 from stele.query.plan.index_counts import EntryCount, EntryMatch
-from stele.query.plan.index_reading import documents_of
+from stele.query.plan.index_reading import IndexedTable, documents_of
 from stele.query.plan.join_order import (
     Chain,
     Rank,
@@ -34,8 +34,10 @@ from stele.query.plan.join_order import (
 )
 from stele.query.plan.journal import JournalTable, is_descending, walk_of
 from stele.query.plan.journal_authors import authors_of
+from stele.query.plan.key_reading import Ends, KeyReading
 from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
+from stele.query.plan.required_text import required_text
 from stele.query.plan.revision_order import FirstRevisions, leading_sort, uses_only_metadata
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
@@ -48,6 +50,7 @@ from stele.query.syntax.tree import (
     Node,
     Operation,
     PastTable,
+    Path,
     Sort,
     Source,
     has_query,
@@ -98,6 +101,7 @@ class Wishes(NamedTuple):
     is_for_all: bool = False
     needs: Needs = Needs()
     first: object = None
+    ends: Ends = Ends()
 
 
 class Found(NamedTuple):
@@ -113,6 +117,27 @@ class Found(NamedTuple):
     totals: Totals | None = None
     entry_count: EntryCount | None = None
     first_revisions: FirstRevisions | None = None
+    by_key: KeyReading | None = None
+
+
+class _Shortcuts(NamedTuple):
+    """Ways to read fewer documents than the access path has: by `by_key`, by `text`, or up to `limit`."""
+
+    by_key: KeyReading | None
+    text: Callable[[Row], str | None] | None
+    limit: Callable[[Row], int | None] | None
+
+    def documents(self, table: Table, row: Row, *, may_filter: bool) -> Documents | None:
+        """The documents to read instead of those of the access path; None if there is no shortcut."""
+        if self.by_key and (found := self.by_key.documents(table, row)) is not None:
+            return found
+        if not isinstance(table, IndexedTable):
+            return None
+        if self.limit and table.expect and (count := self.limit(row)):
+            table.expect(count)
+        if may_filter and self.text and table.containing and (text := self.text(row)) is not None:
+            return table.containing(text)
+        return None
 
 
 class SourcePlanner:
@@ -151,6 +176,7 @@ class SourcePlanner:
         is_fixed: bool = False,
         needs: Needs | None = None,
         first: object = None,
+        ends: Ends | None = None,
     ) -> tuple[Found, Scope]:
         """Plan a FROM clause. Return the plan and the scope after FROM.
 
@@ -165,7 +191,9 @@ class SourcePlanner:
                 node = self._from_working_table(node, scope)
             inner = bound(node, scope)
             conditions = tuple([Condition(each, inner) for each in where])
-            found = self._plan_source(node, scope, inner, Wishes(conditions, order, may_stop))
+            found = self._plan_source(
+                node, scope, inner, Wishes(conditions, order, may_stop, ends=ends or Ends())
+            )
             return self._counted(found, node), inner
         places = self._order(chain, scope, where, order, may_stop=may_stop)
         inner = chain.scope(places, scope)
@@ -176,6 +204,7 @@ class SourcePlanner:
             may_stop,
             needs=needs or Needs(),
             first=first,
+            ends=ends or Ends(),
         )
         joined = chain.joined(places)
         found = self._counted(self._plan_source(joined, scope, inner, wishes), joined)
@@ -278,6 +307,7 @@ class SourcePlanner:
             rows=lambda row: ((*row, *each) for each in matches.of(row)),
             slots=frozenset(range(scope.width)),
             is_ordered=False,
+            by_key=None,
         )
 
     def _source(self, node: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
@@ -336,6 +366,7 @@ class SourcePlanner:
         conditions = " AND ".join([each.text for each in found])
         if wanted and ors and not conditions:
             conditions = " OR ".join(" AND ".join(each.text for each in arm) or "…" for arm in ors[0])
+        by_key = self._by_key(table, access, terms, found, inner, wishes)
         summed = summed_field(needs.aggregates, terms, inner)
         if totals is not None:
             index = totals.match.index
@@ -346,7 +377,9 @@ class SourcePlanner:
                 for arm in access.arms:
                     self.steps.read(Reading(table, arm, arm.text, ()), own[0].name)
         else:
-            self.steps.read(Reading(table, access, conditions, wanted, summed=summed), own[0].name)
+            self.steps.read(
+                Reading(table, access, conditions, wanted, summed=summed, by_key=by_key), own[0].name
+            )
         projection = None
         if (used := self.used_fields.get(table)) is not None:
             # Correcting an index's order needs the fields, so they cannot be converted late.
@@ -358,15 +391,54 @@ class SourcePlanner:
             access,
             _first_rows(matches, access, wishes),
             projection,
+            _Shortcuts(
+                by_key,
+                self._required_text(table, terms, wishes) if scope.width == 1 else None,
+                needs.limit if access.index and (access.is_ordered or not wishes.order) else None,
+            ),
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
-        planned = Found(rows, access.slots, access.is_ordered, not found, totals)
+        planned = Found(rows, access.slots, access.is_ordered, not found, totals, by_key=by_key)
         if past is None and totals is None:
             return planned._replace(entry_count=self._entry_count(table, access, terms, inner, wishes))
         if past is not None and past.is_history and access.fields:
             first = self._first_revisions(node, table, own, access, projection, inner, wishes)
             return planned._replace(first_revisions=first)
         return planned
+
+    def _by_key(
+        self,
+        table: str,
+        access: Access,
+        terms: Terms,
+        found: Sequence[Term],
+        scope: Scope,
+        wishes: Wishes,
+    ) -> KeyReading | None:
+        """Plan how the table's key narrows its scan, unless a skipped document could warn of its types."""
+        past, declaration = self._past_tables.get(table), self.binder.declarations.get(table)
+        is_plain = past is None or (past.moments and not past.is_history and not past.is_committed)
+        if access.index or access.arms or not is_plain or self.dialect.has_exact_values:
+            return None
+
+        def is_declared(expressions: object) -> bool:
+            if not self.dialect.converts_texts:  # PostgreSQL's dialect has only declared columns.
+                return True
+            references = outermost(expressions, (Name, Path))
+            return all(scope.is_key(each) or each.inferred.is_declared for each in references)
+
+        if self.binder.mistakes.suspects or not is_declared(tuple([each.node for each in wishes.where])):
+            return None
+        may_end = not self.dialect.refuses_missing and is_declared(wishes.ends.computed)
+        sorts = wishes.ends.sorts if may_end and not access.is_ordered else ()
+        return KeyReading.of(declaration, terms, found, sorts, scope, sorts_times=self.dialect.converts_texts)
+
+    def _required_text(self, table: str, terms: Terms, wishes: Wishes) -> Callable[[Row], str | None] | None:
+        # LET would be evaluated for the skipped documents, and wrong types would fail.
+        is_first = isinstance(wishes.first, tuple) and not wishes.first[0] and bool(wishes.where)
+        if not is_first or self.dialect.refuses_wrong_types or table in self._past_tables:
+            return None
+        return required_text(terms, wishes.where[0], self.binder.declarations.get(table, Declaration()))
 
     def _entry_count(
         self, table: str, access: Access, terms: Terms, scope: Scope, wishes: Wishes
@@ -466,6 +538,7 @@ class SourcePlanner:
         access: Access,
         first: Callable[[Row], FirstRows | None],
         projection: Projection | None,
+        shortcuts: _Shortcuts,
         *,
         is_repeated: bool,
     ) -> Rows:
@@ -488,7 +561,9 @@ class SourcePlanner:
             keeps = reads_all and readings[table] > 1 and found.is_worth_keeping()
             if projection is not None and found.projected is not None:
                 found = found.projected(projection._replace(first=projection.used) if keeps else projection)
-            if reads_all:
+            if (fewer := shortcuts.documents(found, row, may_filter=reads_all and not keeps)) is not None:
+                pairs = fewer
+            elif reads_all:
                 pairs = found.documents(keep=keeps)
             elif isinstance(found, ProvableTable):
                 pairs = found.accessed(access, row, first(row), watched)
@@ -539,7 +614,8 @@ class SourcePlanner:
             rows = _only(rows, self._early(wishes.where, left.width, both.width, low))
         before = frozenset(slot for slot in used if slot < scope.width)
         rows = _counting(rows) if self.dialect.counts_reads else rows
-        return Found(rows, before, keeps_order and lefts.is_ordered, lefts.is_all)
+        by_key = lefts.by_key if keeps_order else None
+        return Found(rows, before, keeps_order and lefts.is_ordered, lefts.is_all, by_key=by_key)
 
     def _matches(
         self,

@@ -1,0 +1,251 @@
+"""Read a range of a primary key, or its first values, instead of scanning the table.
+
+This serves a primary key of one integer or text, and the descending order of document keys. The plan stays
+that of a scan, with its filter and its sort, and a run only gives it fewer documents. So a run can always
+fall back to the scan: if the keys have another order than their values, or if the wanted rows are far apart.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import chain, groupby
+from math import ceil, floor
+from typing import NamedTuple
+
+from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
+from stele.query.bind.scope import Scope
+from stele.query.errors import EvaluationFailed
+from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table, Unbound
+from stele.query.plan.index_reading import IndexedTable, Keys
+from stele.query.plan.terms import KEY, Term, Terms, spans_of
+from stele.query.syntax.tree import Sort
+from stele.query.values import ranges
+from stele.query.values.indexed import Contents, IndexField
+from stele.query.values.key_ranges import (
+    KeyRange,
+    KeyShapes,
+    backwards,
+    in_text_order,
+    integer_ranges,
+)
+from stele.query.values.order import NUMBER, TEXT
+from stele.query.values.ranges import Bound, Span
+from stele.rules.declaration import PRECISION_MAX, Declaration, Field, folded
+from stele.rules.keys import key_fields
+
+ORDERED_KEYS_MIN = 256
+ORDERED_KEY_DOCUMENTS = 32
+"""A read in key order gives up after ORDERED_KEYS_MIN keys, plus one for this many documents of the table.
+
+A key costs about five documents of a scan, so giving up adds a sixth to the scan.
+"""
+
+READS_MAX = 4
+"""A subquery that runs more often in one statement scans the table, whose documents can be cached."""
+
+_INTEGER_MAX = 10**PRECISION_MAX - 1
+
+
+class _GiveUp(Exception):
+    """The first rows cannot be read in key order at a low cost."""
+
+
+class Ends(NamedTuple):
+    """A query needs only the first rows in each order of `sorts`, which have the same expression.
+
+    `computed` has the expressions that would be evaluated for the other rows, too.
+    """
+
+    sorts: tuple[Sort, ...] = ()
+    computed: object = ()
+
+
+@dataclass
+class _Run:
+    """The state of a KeyReading in one run. `descending` is set while the first rows are read in order."""
+
+    reads: int = 0
+    descending: bool | None = None
+    rows: int = 0
+
+
+@dataclass(frozen=True, eq=False)
+class KeyReading:
+    """Narrows the scan of a table by its primary key `key`, or by its document key if that is None.
+
+    `terms` are the conditions on that key, and `sorts` the orders of `Ends` if they are by that key.
+    """
+
+    key: Field | None
+    terms: Sequence[Term]
+    sorts: tuple[Sort, ...]
+    sorts_times: bool
+
+    @classmethod
+    def of(
+        cls,
+        declaration: Declaration | None,
+        terms: Terms,
+        found: Sequence[Term],
+        sorts: tuple[Sort, ...],
+        scope: Scope,
+        *,
+        sorts_times: bool,
+    ) -> KeyReading | None:
+        """Plan the reading of a table that no index serves. `found` are its indexable conditions."""
+        if any(each.path == KEY and each.values for each in found):
+            return None
+        sorted_by = terms.field(sorts[0].expression, scope) if sorts else None
+        if sorted_by is not None and sorted_by.names == KEY:
+            return cls(None, _ranges_on(KEY, found), sorts, sorts_times=sorts_times)
+        keys = key_fields(declaration)
+        if len(keys) != 1 or not _has_order(key := keys[0]) or any(each.path == KEY for each in found):
+            return None
+        own = _ranges_on((folded(key.name),), found)
+        if sorted_by is None or not sorted_by.is_exact or not _names(sorted_by.steps, key):
+            sorts = ()
+        return cls(key, own, sorts, sorts_times=sorts_times) if own or sorts else None
+
+    @property
+    def text(self) -> str:
+        """The access for EXPLAIN."""
+        conditions = " AND ".join([each.text for each in self.terms])
+        name = "DOCUMENT KEY" if self.key is None else "PRIMARY KEY"
+        return f"{name} ({conditions})" if conditions else name
+
+    def first_rows(self, rows: Rows, value: Evaluate, limit: Callable[[Row], int | None]) -> Rows:
+        """Reduce the filtered `rows` to the first `limit` in each order, with their ties, if cheap."""
+
+        def first(row: Row) -> Iterator[Row]:
+            run, count = self._run(row), limit(row)
+            found = list[Row]()
+            try:
+                for sort in self.sorts:
+                    run.descending, run.rows = sort.descending, count or 0
+                    found += _first(rows(row), value, run.rows)
+            except (_GiveUp, EvaluationFailed):  # The scan may meet another error first.
+                found, run.descending = [], None
+                yield from rows(row)
+            run.descending = None
+            yield from found
+
+        return first
+
+    def documents(self, table: Table, row: Row) -> Documents | None:
+        """The documents that the scan can be reduced to; None for all."""
+        run = self._run(row)
+        run.reads += 1
+        if not isinstance(table, IndexedTable) or table.keys is None or run.reads > READS_MAX:
+            if run.descending is not None:
+                raise _GiveUp
+            return None
+        if run.descending is None:
+            wanted = self._ranges(table.keys, row, is_ordered=False)
+            return None if wanted is None else _read(table.keys, wanted, lambda count: None)
+        left = ORDERED_KEYS_MIN + table.size // ORDERED_KEY_DOCUMENTS
+        if not 0 < run.rows <= left or (wanted := self._ranges(table.keys, row, is_ordered=True)) is None:
+            raise _GiveUp
+
+        def spend(count: int) -> None:
+            nonlocal left
+            if left < 0:
+                raise _GiveUp
+            left -= count
+
+        if table.expect is not None:
+            table.expect(run.rows + 1)  # One more row rules out a tie.
+        return _read(table.keys, backwards(wanted) if run.descending else wanted, spend)
+
+    def _run(self, row: Row) -> _Run:
+        run: _Run = row[0].built.setdefault(self, _Run())
+        return run
+
+    def _ranges(self, keys: Keys, row: Row, *, is_ordered: bool) -> list[KeyRange] | None:
+        """The keys to read, in the order of their values or else in that of a scan. None if it must scan."""
+        if not is_ordered and (self.key is None or not self.terms):
+            return None
+        shapes = keys.shapes(is_needed=is_ordered)
+        if self.key is not None and self.key.type != "STRING":
+            return self._integers(shapes, row, is_ordered=is_ordered)
+        if shapes is None or (shapes.has_escapes and self.key is not None):
+            return None
+        contents = shapes.contents if self.sorts_times else Contents()
+        low, high = self._span(IndexField("", lambda _: contents), TEXT, row)
+        if is_ordered and contents.misplaces_times:
+            return None
+        wanted = KeyRange(_key(low), _key(high, "\U0010ffff"))
+        return [] if low >= high else [wanted] if is_ordered or wanted != KeyRange() else None
+
+    def _integers(self, shapes: KeyShapes | None, row: Row, *, is_ordered: bool) -> list[KeyRange] | None:
+        held = IndexField("number" if self.key and self.key.type == "DECIMAL" else "", lambda _: Contents())
+        low, high = self._span(held, NUMBER, row)
+        if low >= high:
+            return []
+        least, most = _first_integer(low, -_INTEGER_MAX), _first_integer(high, _INTEGER_MAX + 1) - 1
+        found = integer_ranges(least, most, shapes)
+        if is_ordered:
+            return None if shapes is None else found
+        is_open = shapes is None and (least == -_INTEGER_MAX or most == _INTEGER_MAX)
+        is_all = found == integer_ranges(-_INTEGER_MAX, _INTEGER_MAX, shapes)
+        return None if is_open or is_all else in_text_order(found)
+
+    def _span(self, held: IndexField, kind: int, row: Row) -> Span:
+        """The values of a `kind` that the conditions allow, possibly more."""
+        found = whole = [Span((kind,), (kind + 1,))]
+        for term in self.terms:
+            # A condition that fails, or has a value of another type, must meet the documents of a scan.
+            with suppress(EvaluationFailed, Unbound):
+                if own := ranges.intersection(spans_of(term, row, held), whole):
+                    found = ranges.intersection(found, own)
+        return ranges.hull(found)
+
+
+def _has_order(key: Field) -> bool:
+    if key.type == "STRING":
+        return key.subtype in ("", "varchar", "uuid")
+    return key.type == "INT" or (key.type == "DECIMAL" and key.scale == 0 and key.subtype in ("", "int8"))
+
+
+def _names(steps: Sequence[tuple[str, bool]], key: Field) -> bool:
+    """Whether a path, as (name, is_quoted) pairs, means the field `key`."""
+    if len(steps) != 1:
+        return False
+    ((name, is_quoted),) = steps
+    return name == key.name or (not is_quoted and folded(name) == folded(key.name))
+
+
+def _ranges_on(path: tuple[str, ...], terms: Sequence[Term]) -> list[Term]:
+    """The range conditions on a path that need no value of another table."""
+    return [each for each in terms if each.spans and not each.slots and (*map(folded, each.path),) == path]
+
+
+def _first_integer(bound: Bound, default: int) -> int:
+    """The first integer from a bound on. A bound of three parts lies just behind its number."""
+    if len(bound) == 1:
+        return default
+    number = max(-_INTEGER_MAX, min(bound[1], _INTEGER_MAX + 1))
+    return int(floor(number) + 1 if len(bound) > 2 else ceil(number))
+
+
+def _key(bound: Bound, after_cut: str = "") -> str:
+    """The text of a bound, cut to the length of a key; empty if there is none."""
+    text: str = bound[1] if len(bound) > 1 else ""
+    return (
+        text if len(text) <= DOCUMENT_KEY_SIZE_BYTES_MAX else text[:DOCUMENT_KEY_SIZE_BYTES_MAX] + after_cut
+    )
+
+
+def _read(keys: Keys, wanted: Sequence[KeyRange], spend: Callable[[int], None]) -> Documents:
+    return chain.from_iterable(keys.between(each, spend) for each in wanted)
+
+
+def _first(rows: Iterable[Row], value: Evaluate, count: int) -> list[Row]:
+    """The first `count` of sorted rows, and those that tie with the last."""
+    found: list[Row] = []
+    for _, tied in groupby(rows, value):
+        found += tied
+        if len(found) >= count:
+            break
+    return found

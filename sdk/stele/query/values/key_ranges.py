@@ -1,0 +1,86 @@
+"""Map ranges of a primary key's values to ranges of document keys.
+
+A document's key is the text of its primary key (stele.rules.keys). Integers of equal sign and length sort as
+their texts do, so each such group is one range of keys, from which keys of other lengths are skipped.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
+from stele.query.values.indexed import Contents
+
+
+class KeyRange(Struct, frozen=True, array_like=True):
+    """The keys from `low` to `high`, both inclusive, whose lengths are within the bounds.
+
+    An empty `low` or `high` is no bound.
+    """
+
+    low: str = ""
+    high: str = ""
+    length_min: int = 0
+    length_max: int = DOCUMENT_KEY_SIZE_BYTES_MAX
+    descending: bool = False
+
+    def has(self, key: str) -> bool:
+        return self.low <= key <= (self.high or key) and self.length_min <= len(key) <= self.length_max
+
+
+class KeyShapes(Struct, frozen=True, array_like=True):
+    """A summary of all keys that a table has ever had.
+
+    `integers` has the first and last key of each length among the integers, in the order of texts. Negative
+    integers have negative lengths. `contents` says whether keys look like times, which PartiQL sorts by
+    instant. With `has_escapes`, keys may sort differently from the texts that they stand for.
+    """
+
+    integers: dict[int, tuple[str, str]]
+    contents: Contents
+    has_escapes: bool
+
+
+def signed_length(key: str) -> int:
+    return -len(key) if key[0] == "-" else len(key)
+
+
+def integer_ranges(least: int, most: int, shapes: KeyShapes | None) -> list[KeyRange]:
+    """The ranges that have the integers from `least` to `most` in ascending order.
+
+    They are narrowed to the keys in `shapes`.
+    """
+    found = []
+    for length in range(signed_length(str(least)), signed_length(str(most)) + 1):
+        if length in (-1, 0) or (shapes is not None and length not in shapes.integers):
+            continue
+        if shapes is not None:
+            first, last = sorted(map(int, shapes.integers[length]))
+        elif length > 0:
+            first, last = 10 ** (length - 1) * (length > 1), 10**length - 1
+        else:
+            first, last = 1 - 10 ** (-length - 1), -(10 ** (-length - 2))
+        first, last = max(first, least), min(last, most)
+        if first <= last:
+            low, high = sorted([str(first), str(last)])
+            found.append(KeyRange(low, high, abs(length), abs(length), descending=length < 0))
+    return found
+
+
+def backwards(ranges: Sequence[KeyRange]) -> list[KeyRange]:
+    return [replace(each, descending=not each.descending) for each in reversed(ranges)]
+
+
+def in_text_order(ranges: Sequence[KeyRange]) -> list[KeyRange]:
+    """Disjoint ranges in the order of a scan that cover bounded `ranges`, possibly with further keys."""
+    found: list[KeyRange] = []
+    for each in sorted(ranges, key=lambda each: each.low):
+        if found and each.low <= (last := found[-1]).high:
+            lengths = min(last.length_min, each.length_min), max(last.length_max, each.length_max)
+            found[-1] = KeyRange(last.low, max(last.high, each.high), *lengths)
+        else:
+            found.append(replace(each, descending=False))
+    return found

@@ -1,0 +1,191 @@
+"""A primary key's order and a filter's text save reads, and give the answers of a scan."""
+
+from random import Random
+from unittest.mock import patch
+
+import pytest
+
+from node import limits
+from node.ledger.transaction import Transaction
+from node.query import table_reader
+from node.query.messages import Postgres
+from stele.format.canonical import canonicalize
+from stele.query.plan import key_reading, sources
+from stele.query.syntax.declarations import parse_declaration
+from storage import limits as storage_limits
+from storage.commands import encode_group
+from storage.learned import save_learned
+from storage.store import Store
+from tests.query import keyed
+from tests.query.stored import declare, erase, run, write
+from tests.releases import V0_7, python, tree_of
+from tests.storage.counted import CountedReads
+from tests.storage.driver import LEDGER, Driver, committed, refused
+
+NEWEST = "SELECT VALUE id FROM t ORDER BY id DESC LIMIT 3"
+
+
+@pytest.fixture
+def driver(tmp_path):
+    driver = Driver(tmp_path / "store")
+    driver.create("t", "u")
+    committed(driver.one(driver.declare("u", parse_declaration(["m INT", "w INT"]), checked_seq=2)))
+    committed(driver.one(driver.transact(*[driver.put("u", *each) for each in keyed.JOINED[1].items()])))
+    yield driver
+    driver.store.close()
+
+
+def scanning(*given, **options):
+    with (
+        patch.object(sources.KeyReading, "of", return_value=None),
+        patch.object(sources, "required_text", return_value=None),
+    ):
+        return run(*given, **options)
+
+
+def fill(driver, numbers):
+    for start in range(0, len(numbers), 1_000):
+        committed(write(driver, *[(str(n), {"id": n, "n": n % 7}) for n in numbers[start : start + 1_000]]))
+
+
+def numbers_of(result):
+    return [*map(int, result.answer[0])]
+
+
+def save(driver):
+    save_learned(driver.store.engine, driver.store.machine.ledgers[LEDGER])
+
+
+@pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, 20))])
+@pytest.mark.parametrize("name", keyed.KINDS)
+def test_answers_are_those_of_a_scan(driver, monkeypatch, name, seed):
+    dice, kind, cheaper = Random(f"{name}{seed}"), keyed.KINDS[name], 0
+    monkeypatch.setattr(table_reader, "QUERY_FIRST_PAGE_ROWS", 4)
+    monkeypatch.setattr(limits, "QUERY_PAGE_ROWS", 5)
+    monkeypatch.setattr(storage_limits, "SCAN_ROWS_MAX", 12)
+    monkeypatch.setattr(storage_limits, "SCAN_LIMIT_MAX", 7)
+    monkeypatch.setattr(key_reading, "ORDERED_KEYS_MIN", 40)
+    declare(driver, kind.field, *keyed.OTHER_FIELDS)
+    first = driver.store.view(LEDGER).seq
+    for _ in range(6):
+        written = dict(kind.document(dice) for _ in range(len(kind.values) // 4 + 1))
+        committed(write(driver, *written.items()))
+        write(driver, (kind.document(dice)[0], None))
+        erase(driver, kind.document(dice)[0])
+        if dice.random() < 0.5:
+            save(driver)
+        if dice.random() < 0.5:
+            driver.reopen()
+        for _ in range(15):
+            is_postgres, last = dice.random() < 0.4, driver.store.view(LEDGER).seq
+            options = {"postgres": Postgres((), "UTC")} if is_postgres else {"strict": dice.random() < 0.1}
+            if (where := dice.random()) < 0.2:
+                options["seq"] = dice.randint(first, last)
+            elif where < 0.5:
+                transaction = options["transaction"] = Transaction(driver.store.view(LEDGER))
+                for key, document in (kind.document(dice) for _ in range(6)):
+                    transaction.write("t", key, canonicalize(document) if document["n"] else None)
+            text = keyed.statement(dice, kind, is_postgres=is_postgres)
+            found = run(driver, text, prefers_speed=True, **options)
+            expected = scanning(driver, text, prefers_speed=True, **options)
+            assert found.answer == expected.answer, (text, options)
+            cheaper += found.documents < expected.documents
+    assert cheaper > 0
+
+
+@pytest.mark.parametrize("postgres", [None, Postgres((), "UTC")], ids=["partiql", "postgres"])
+def test_the_cost_does_not_follow_the_table(driver, postgres):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(1, 2_001))
+    for text in (
+        "SELECT * FROM t ORDER BY id DESC LIMIT 10",
+        "SELECT * FROM t ORDER BY id LIMIT 10",
+        "SELECT * FROM t WHERE id > 95 ORDER BY id LIMIT 10",
+        "SELECT * FROM t WHERE id < 1003 AND n > 0 ORDER BY id DESC LIMIT 10",
+        "SELECT * FROM t WHERE id BETWEEN 10 AND 20",
+        "SELECT * FROM t WHERE id > 1990",
+        "SELECT MIN(id), MAX(id) FROM t",
+        "SELECT t.id FROM t LEFT JOIN u ON u.w = t.n ORDER BY t.id DESC LIMIT 10",
+        *([] if postgres else ["SELECT * FROM t BY k ORDER BY k DESC LIMIT 10"]),
+    ):
+        with pytest.MonkeyPatch.context() as patched:
+            reads = CountedReads(driver.store.engine, patched)
+            found = run(driver, text, postgres=postgres)
+        assert found.answer == scanning(driver, text, postgres=postgres).answer
+        assert (0 < found.documents < 40, reads.rows < 150) == (True, True), text
+
+
+def test_a_read_in_order_gives_up_when_the_rows_are_far_apart(driver):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(1, 2_001))
+    found = run(driver, "SELECT VALUE id FROM t WHERE id % 1500 = 1 ORDER BY id DESC LIMIT 3")
+    assert numbers_of(found) == [1501, 1]
+    assert 2_000 < found.documents < 2_700
+
+
+def test_a_cosigned_answer_reads_what_other_releases_read(driver):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(100))
+    assert run(driver, NEWEST, is_cosigned=True).documents == 100
+
+
+@pytest.mark.parametrize("key", [1_000, 98, -5], ids=["longer", "among", "first"])
+def test_a_transaction_that_has_read_the_newest_conflicts_with_a_new_row(driver, key):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, [] if key < 0 else [1, 97, 99, 100])
+    transaction = Transaction(driver.store.view(LEDGER))
+    run(driver, NEWEST, transaction=transaction)
+    fill(driver, [key])
+    conditions = transaction.reads.conditions()
+    command = driver.transact(driver.put("u", "x", {}), conditions=conditions, read_seq=transaction.read_seq)
+    assert refused(driver.one(command)).reason == "condition-failed"
+
+
+def test_a_restart_keeps_the_survey_and_adds_the_later_keys(driver):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(2_000))
+    save(driver)
+    fill(driver, [10_000])
+    driver.reopen()
+    assert driver.store.machine.ledgers[LEDGER].tables["t"].key_survey.after is None
+    assert numbers_of(run(driver, NEWEST)) == [10_000, 1_999, 1_998]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("saves", [False, True])
+def test_the_survey_notices_what_0_7_has_written(driver, saves):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(2_000))
+    driver.store.machine.ledgers[LEDGER].examined_size = 1  # Gives 0.7.0 something to save.
+    save(driver)
+    entry = encode_group([driver.transact(driver.put("t", "10000", {"id": 10_000}))], driver.now)
+    driver.store.close()
+    program = f"""
+import pathlib, storage.learned, storage.store
+store = storage.store.Store.open(pathlib.Path({str(driver.path)!r}))
+state = store.machine.ledgers[{LEDGER!r}]
+assert state.examined_size == 1
+store.machine.apply(store.machine.applied_index + 1, {entry!r})
+if {saves}: storage.learned.save_learned(store.engine, state)
+store.close()
+"""
+    python(tree_of(V0_7), "-c", program)
+    driver.store = Store.open(driver.path)
+    assert numbers_of(run(driver, NEWEST)) == [10_000, 1_999, 1_998]
+
+
+def test_a_filter_on_a_text_decodes_only_the_documents_that_have_it(driver):
+    committed(write(driver, *[(f"k{n}", {"actor": f"u{n % 50}", "a.b": 1}) for n in range(200)]))
+    text = "SELECT COUNT(*) FROM t WHERE actor = ?"
+    assert run(driver, text, "u5", prefers_speed=True).documents == 4
+    for other, value in ((text, "5"), (f"{text} AND t.a.b = 1", "nobody")):
+        found = run(driver, other, value, prefers_speed=True)
+        assert (found.documents, found.answer) == (200, scanning(driver, other, value).answer)
+    assert run(driver, text.replace("COUNT(*)", "*"), "nobody", prefers_speed=True, scanned_max=100).answer[1]
+
+
+def test_a_limit_sizes_the_first_page_of_an_index(driver):
+    committed(driver.one(driver.create_index("t", "by_tenant", "tenant", "at")))
+    committed(write(driver, *[(f"k{n}", {"tenant": "a", "at": n}) for n in range(200)]))
+    found = run(driver, "SELECT * FROM t AS t WHERE t.tenant = 'a' ORDER BY t.\"at\" DESC LIMIT 20")
+    assert len(found.answer[0]) == found.documents == 20
