@@ -505,7 +505,7 @@ class Prover:
             leaf, place = found.leaf, found.place
         else:
             block = self._journal.block(revision.seq)
-            leaf = _cast_raw(Leaf, block.leaves[revision.leaf_index])
+            leaf = _cast_raw(Leaf, block.leaf(revision.leaf_index))
             if placed:
                 place = Place(_cast_raw(Header, block.header), self._path(revision.seq))
         data = _cast_raw(dict[str, object], revision.payload) if with_data and revision.payload else UNSET

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from typing import NamedTuple
+
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node import limits
 from node.trust.hardware import sign_with
@@ -16,6 +19,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.key_history import KeyHistory
 from stele.verify.note import ED25519, VerifierKey, open_note
 from storage.errors import InvariantBroken, LedgerUnknown
+from storage.journal.checkpoints import Cosignature
 from storage.limits import LEDGERS_MAX
 from storage.rows import Sealed
 from storage.store import LedgerInfo, Store
@@ -51,7 +55,7 @@ class Tree(NamedTuple):
         return checkpoint_text(self.origin, self.size, self.root)
 
 
-_Signed = dict[bytes, tuple[int, tuple[bytes, ...]]]
+_Signed = dict[bytes, tuple[int, tuple[Ed25519PrivateKey, ...]]]
 """By ledger id: the size of a tree, and the keys that signed its checkpoint."""
 
 
@@ -76,6 +80,9 @@ class Checkpoints:
         self._signed: _Signed = {}
         # Ledger number and size of checkpoints that may not be on disk yet. They are not served.
         self._on_the_way: set[tuple[int, int]] = set()
+        # A reader and the cosigning task want the same checkpoint at once, and share its sync.
+        self._signing = asyncio.Lock()
+        self._last_read: tuple[object, list[Cosignature]] = None, []
 
     def origin(self, info: LedgerInfo) -> str:
         origin = self._origins.get((info.name, info.id))
@@ -118,40 +125,43 @@ class Checkpoints:
 
         `sync` waits until writes are on disk. Raises as `sign` does.
         """
-        made, signed = await self._sign_unstored(trees)
-        if made:
-            places = {(number, size) for number, size, _ in made}
-            self._on_the_way |= places
-            self._store.checkpoints.keep(made, sync=False)
-            await sync()
-            self._on_the_way -= places
-        self._signed.update(signed)
+        async with self._signing:
+            made, signed = await self._sign_unstored(trees)
+            if made:
+                places = {(number, size) for number, size, _ in made}
+                self._on_the_way |= places
+                self._store.checkpoints.keep(made, sync=False)
+                await sync()
+                self._on_the_way -= places
+            self._signed.update(signed)
+
+    def _is_signed(self, ledger_id: bytes, size: int) -> bool:
+        """Whether this checkpoint is known to be on disk, signed by all the keys that are in use now."""
+        return self._signed.get(ledger_id) == (size, self._log_keys.in_use(self._key_history()))
 
     async def _sign_unstored(self, trees: Sequence[Tree]) -> tuple[list[tuple[int, int, str]], _Signed]:
         """Sign checkpoints for `trees`, without storing them. Raises as `sign` does.
 
-        Returns a list of (ledger number, size, signed checkpoint) to store, and {ledger id: (size, key ids)}
+        Returns a list of (ledger number, size, signed checkpoint) to store, and {ledger id: (size, keys)}
         to add to `_signed` afterwards.
         """
         made: list[tuple[int, int, str]] = []
         signed: _Signed = {}
         for tree in trees:
-            signers = self._signers(tree.origin)
-            complete = tree.size, tuple(signer.key_id for signer in signers)
-            if self._signed.get(tree.info.id) == complete:
+            if self._is_signed(tree.info.id, tree.size) or not self._exists(tree.info):
                 continue
+            signers = self._signers(tree.origin)
             self._signatures(tree)  # Check for another root before signing.
             try:
                 lines = await sign_with(signers, partial(_lines, signers, tree.text))
             except HardwareKeyError as error:
                 raise LogKeyMissing(str(error)) from error
-            info = self._store.ledger(tree.info.name)
-            if info is None or info.id != tree.info.id:
+            if not self._exists(tree.info):
                 continue  # The ledger was deleted while the token signed.
             note = self._completed(tree, lines)
             if note is not None:
                 made.append((tree.info.number, tree.size, note))
-            signed[tree.info.id] = complete
+            signed[tree.info.id] = tree.size, tuple(signer.private_key for signer in signers)
         return made, signed
 
     def _completed(self, tree: Tree, made: Sequence[str]) -> str | None:
@@ -185,9 +195,10 @@ class Checkpoints:
 
         Raises LedgerUnknown, and as `sign` does.
         """
-        tree = self.tree(self._info(ledger), sealed.size)
-        await self.sign([tree])
-        return self._with_cosignatures(tree.info.number, tree.size)
+        info = self._info(ledger)
+        if not self._is_signed(info.id, sealed.size):
+            await self.sign([self.tree(info, sealed.size)])
+        return self._with_cosignatures(info.number, sealed.size)
 
     async def of_seal_beside(self, ledger: str, sealed: Sealed, sync: Callable[[], Awaitable[None]]) -> str:
         """Return a seal's checkpoint, signing it if needed without blocking the event loop.
@@ -244,7 +255,7 @@ class Checkpoints:
         """Whether a checkpoint has the required cosignatures. Outside witnesses do not count as replicas."""
         if demand == NO_DEMAND:
             return True
-        found = self._store.checkpoints.cosignatures(number, size)
+        found = self._cosignatures(number, size)
         if demand.quorum is not None and not demand.quorum.is_met_by({each.key_id for each in found}):
             return False
         replicas = {key.name for keys in self._key_history().replicas.values() for key in keys}
@@ -264,15 +275,26 @@ class Checkpoints:
         return None if (number, size) in self._on_the_way else self._store.checkpoints.note(number, size)
 
     def _with_cosignatures(self, number: int, size: int) -> str:
+        note = self._store.checkpoints.note(number, size) or ""
+        return note + "".join(each.line for each in self._cosignatures(number, size))
+
+    def _cosignatures(self, number: int, size: int) -> list[Cosignature]:
+        """A checkpoint's cosignatures. The last result is cached until any cosignature is stored."""
         rows = self._store.checkpoints
-        note = rows.note(number, size) or ""
-        return note + "".join(each.line for each in rows.cosignatures(number, size))
+        stamp = number, size, rows.cosignatures_kept
+        if self._last_read[0] != stamp:
+            self._last_read = stamp, rows.cosignatures(number, size)
+        return self._last_read[1]
 
     def _signers(self, origin: str) -> list[SigningKey]:
         signers = self._log_keys.signers(origin, self._key_history())
         if not signers:
             raise LogKeyMissing("log_key_file lacks the log's current key, which the journal names")
         return signers
+
+    def _exists(self, info: LedgerInfo) -> bool:
+        found = self._store.ledger(info.name)
+        return found is not None and found.id == info.id
 
     def _info(self, ledger: str) -> LedgerInfo:
         info = self._store.ledger(ledger)

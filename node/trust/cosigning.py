@@ -113,25 +113,27 @@ class Cosigning:
         self._touched: set[str] = set()
         self._ledgers: dict[bytes, LedgerInfo] = {}
         self._cosigned_with: tuple[str, ...] | None = None
+        self._last_wanted: Wanted | None = None
         self._on_change: list[Callable[[], None]] = []
         self.notices_dropped = 0
 
     # Input.
 
-    def take(self, peer_id: str, body: bytes) -> None:
+    def take(self, peer_id: str, body: bytes) -> bool:
         """Queue a peer's message for the next call of `round`. A full queue drops its oldest message.
 
-        Never raises.
+        Returns whether the peer waits for cosignatures. Never raises.
         """
         notice = decode_notice(peer_id, body)
         if notice is None:
             self.notices_dropped += 1
-            return
+            return False
         inbox = self._inbox.setdefault(peer_id, deque())
         if len(inbox) >= NOTICES_WAITING_MAX:
             inbox.popleft()
             self.notices_dropped += 1
         inbox.append(notice)
+        return isinstance(notice, Wanted)
 
     def applied(self) -> bool:
         """Note the ledgers to cosign, and any mismatch with the leader, after a Raft entry is applied.
@@ -395,6 +397,15 @@ class Cosigning:
         return sum([await self._take_cosigned(self._early.pop(key)) for key in reached])
 
     # Requests for cosignatures.
+
+    def ask_now(self, ledger_id: bytes, size: int) -> bool:
+        """Tell the peers that a reader waits for cosignatures; False if they were just told."""
+        wanted = Wanted(ledger_id, size)
+        if wanted == self._last_wanted:
+            return False
+        self._last_wanted = wanted
+        self._notify(None, encode_notice(wanted))
+        return True
 
     def _wait_for_others(self, tree: Tree) -> None:
         wait = _Wait(tree.info.name, self._monotonic_s() + limits.ASK_AGAIN_S_MIN)

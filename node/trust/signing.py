@@ -7,8 +7,10 @@ import time
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
+import structlog
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from consensus.errors import ConsensusError
 from consensus.replica import Replica
 from node import limits
 from node.background import Background, on_thread
@@ -34,11 +36,13 @@ from storage.rows import Sealed
 from storage.store import LedgerInfo, Store
 
 COSIGNING_PAUSE_S = 0.02
-"""The shortest pause between two rounds of cosigning, each of which syncs the disk at most a few times."""
+"""The pause between two rounds of cosigning, unless a reader waits. Each round may sync the disk."""
 
 COSIGNING_RETRY_S = 0.25
 COSIGNING_IDLE_S = 1.0
 """The longest pause of the cosigning loop when idle. COSIGNING_RETRY_S applies while work is left."""
+
+_log = structlog.get_logger("node.signing")
 
 
 class Signing:
@@ -83,9 +87,15 @@ class Signing:
             config.node_id, replica, self.keys.history, lambda: own.keys.verifier_keys
         )
         self._config = config
+        self._replica = replica
+        self._reads = reads
+        self._announcing: set[asyncio.Task[None]] = set()
         self._store = store
         self._sync = store.raft_rows.sync
         self._work = asyncio.Event()
+        self._urgent = asyncio.Event()
+        """Set if a reader waits for the work, on this node or on a peer."""
+        self._is_next_seal_wanted = False
         self._changed: set[asyncio.Future[None]] = set()
         machine.on_applied(self._applied)
         replica.on_notice(self._notice)
@@ -154,8 +164,8 @@ class Signing:
         missing. Raises LedgerUnknown, and LedgerReplaced if the ledger does not have this id.
         """
         self._store.check_identity(ledger, ledger_id)
-        if demand.quorum is not None and self.checkpoints.cosigned(ledger, demand, from_size) is None:
-            ask(demand.quorum.key_ids)
+        if self.checkpoints.cosigned(ledger, demand, from_size) is None:
+            self._request(ledger_id, from_size, demand, ask)
         try:
             async with asyncio.timeout(timeout_s):
                 while (note := self.checkpoints.cosigned(ledger, demand, from_size)) is None:
@@ -205,6 +215,8 @@ class Signing:
     async def _next_change(self) -> None:
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self._changed.add(future)
+        if self._work.is_set():
+            self._urgent.set()
         try:
             await future
         finally:
@@ -233,27 +245,55 @@ class Signing:
         Raises LedgerUnknown, and LedgerReplaced if the ledger's id is not `ledger_id`.
         """
         self._store.check_identity(ledger, ledger_id)
-        if demand.quorum is not None and not self.checkpoints.fulfils(ledger, sealed.size, demand):
-            ask(demand.quorum.key_ids)
-        note = await self.checkpoint(ledger, sealed)
+        if self.checkpoints.fulfils(ledger, sealed.size, demand):
+            return await self.checkpoint(ledger, sealed)
+        self._request(ledger_id, sealed.size, demand, ask)
+        await self.checkpoint(ledger, sealed)
         try:
             async with asyncio.timeout(timeout_s):
                 while not self.checkpoints.fulfils(ledger, sealed.size, demand):
                     await self._next_change()
                     self._store.check_identity(ledger, ledger_id)
-                    note = await self.checkpoints.of_seal(ledger, sealed)
         except TimeoutError:
             return None
-        return note
+        return await self.checkpoints.of_seal(ledger, sealed)
+
+    def _request(
+        self, ledger_id: bytes, size: int, demand: Demand, ask: Callable[[frozenset[bytes]], None]
+    ) -> None:
+        """Request a checkpoint's missing cosignatures from the replicas and the witnesses."""
+        if self.cosigning.ask_now(ledger_id, size) and self._replica.is_leader:
+            task = asyncio.create_task(self._announce_commits())
+            self._announcing.add(task)
+            task.add_done_callback(self._announcing.discard)
+        if demand.quorum is not None:
+            ask(demand.quorum.key_ids)
+
+    async def _announce_commits(self) -> None:
+        """Tell the followers now that the seal is committed. An idle leader would wait for its next tick.
+
+        The messages that confirm the leadership carry the commit index.
+        """
+        try:
+            await self._reads.strong()
+        except ConsensusError as error:
+            _log.debug("could not announce a seal", reason=str(error))
 
     def _applied(self) -> None:
         if self.cosigning.applied():
-            self._work.set()
+            self._note_work(is_wanted=self._is_next_seal_wanted)
+            self._is_next_seal_wanted = False
 
     def _notice(self, peer_id: str, body: bytes) -> None:
         if not (is_about_time(body) or is_about_disks(body) or self.voter_keys.take(peer_id, body)):
-            self.cosigning.take(peer_id, body)
-            self._work.set()
+            is_wanted = self.cosigning.take(peer_id, body)
+            self._is_next_seal_wanted |= is_wanted  # The request may arrive before its seal is applied.
+            self._note_work(is_wanted=is_wanted)
+
+    def _note_work(self, *, is_wanted: bool) -> None:
+        self._work.set()
+        if is_wanted or self._changed:
+            self._urgent.set()
 
     def wake(self) -> None:
         """Wake requests that wait for cosignatures, after one was stored."""
@@ -264,22 +304,17 @@ class Signing:
     async def cosign(self) -> None:
         """Cosign new checkpoints and exchange cosignatures with peers, as a background task.
 
-        A pause between rounds lets many checkpoints share one disk sync.
+        A pause between rounds lets many checkpoints share one disk sync. A waiting reader ends the pause.
         """
         while True:
             self._work.clear()
+            self._urgent.clear()
             await self._sign_beside()
             await self.cosigning.round()
             if not self.cosigning.idle:
                 self._work.set()
-            await asyncio.sleep(COSIGNING_PAUSE_S)
-            try:
-                async with asyncio.timeout(
-                    COSIGNING_IDLE_S if self.cosigning.is_complete else COSIGNING_RETRY_S
-                ):
-                    await self._work.wait()
-            except TimeoutError:
-                continue
+            await _wait(self._urgent, COSIGNING_PAUSE_S)
+            await _wait(self._work, COSIGNING_IDLE_S if self.cosigning.is_complete else COSIGNING_RETRY_S)
 
     async def _sign_beside(self) -> None:
         """Sign and store new checkpoints, without blocking the event loop.
@@ -293,3 +328,10 @@ class Signing:
 
     async def _synced(self) -> None:
         await on_thread(self._sync)
+
+
+async def _wait(event: asyncio.Event, timeout_s: float) -> None:
+    """Wait until the event is set, or the time is over."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()

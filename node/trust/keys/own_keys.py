@@ -32,36 +32,39 @@ class LogKeys:
         self._path = path
         # Taken before the file is read, so that a change in between is noticed the next time.
         self._seen = _fingerprint(path)
-        self._keys = load_log_keys(path)
-        self._present: Ed25519PrivateKey | None = None
+        self._keys = _by_public_key(load_log_keys(path))
+        self._present: tuple[bytes, Ed25519PrivateKey] | None = None
 
     @property
     def first(self) -> Ed25519PrivateKey:
         """The initial key of a new cluster."""
-        return self._keys[0]
+        return self.held[0]
 
     @property
     def held(self) -> list[Ed25519PrivateKey]:
         """The keys as last read from the file."""
-        return self._keys
+        return [*self._keys.values()]
 
     def public_keys(self) -> list[bytes]:
         """Reload the log key file, and return the public key of each key in it."""
         self._read_again()
-        return [key.public_key().public_bytes_raw() for key in self._keys]
+        return [*self._keys]
 
     def signers(self, name: str, history: KeyHistory) -> list[SigningKey]:
-        """The signers for the log `name`: the current key, then the former keys in the log key file.
+        """The keys of `in_use`, as signers for the log `name`."""
+        return [SigningKey(name, key) for key in self.in_use(history)]
+
+    def in_use(self, history: KeyHistory) -> tuple[Ed25519PrivateKey, ...]:
+        """The keys that sign: the current key, then the former keys in the log key file.
 
         A former key signs until it is removed from the file, so that clients have time to update. Former keys
-        whose HSM is failing are skipped. The list is empty if the file lacks the current key.
+        whose HSM is failing are skipped. The result is empty if the file lacks the current key.
         """
         present = self.present(history)
         if present is None:
-            return []
-        former = [self._private(key.public_key) for key in reversed(history.former_logs)]
-        working = [key for key in former if key is not None and not is_failing(key)]
-        return [SigningKey(name, key) for key in [present, *working]]
+            return ()
+        former = [self._keys.get(key.public_key) for key in reversed(history.former_logs)]
+        return present, *(key for key in former if key is not None and not is_failing(key))
 
     def present(self, history: KeyHistory) -> Ed25519PrivateKey | None:
         """The log's current private key; None if it is neither loaded nor in the key file.
@@ -71,36 +74,39 @@ class LogKeys:
         if history.log is None:
             return self.first
         wanted = history.log.public_key
-        if self._present is None or self._present.public_key().public_bytes_raw() != wanted:
-            self._present = self._private(wanted)
-            if self._present is None and self._read_again():
-                self._present = self._private(wanted)
-        return self._present
+        if self._present is None or self._present[0] != wanted:
+            self._present = None
+            if wanted not in self._keys:
+                self._read_again()
+            if wanted not in self._keys:
+                return None
+            self._present = wanted, self._keys[wanted]
+        return self._present[1]
 
-    def _private(self, public_key: bytes) -> Ed25519PrivateKey | None:
-        for key in self._keys:
-            if key.public_key().public_bytes_raw() == public_key:
-                return key
-        return None
-
-    def _read_again(self) -> bool:
-        """Reload the file; return whether it has changed and has valid keys."""
+    def _read_again(self) -> None:
+        """Reload the file if it has changed and has valid keys."""
         seen = _fingerprint(self._path)
         if seen == self._seen:
-            return False
+            return
         self._seen = seen
         try:
-            self._keys = load_log_keys(self._path)
+            self._keys = _by_public_key(load_log_keys(self._path))
         except SigningKeyInvalid as error:
             _log.error("could not reload the signing key; keeping the current one", error=str(error))
-            return False
-        present = self._present
-        if present is not None and self._private(present.public_key().public_bytes_raw()) is None:
+            return
+        if self._present is not None and self._present[0] not in self._keys:
             _log.error(
                 "the file has other signing keys; keeping the current one until a restart",
                 file=str(self._path),
             )
-        return True
+
+
+def _by_public_key(keys: list[Ed25519PrivateKey]) -> dict[bytes, Ed25519PrivateKey]:
+    """Index keys by their public keys, in the file's order. Of two copies of a key, the first counts."""
+    found: dict[bytes, Ed25519PrivateKey] = {}
+    for key in keys:
+        found.setdefault(key.public_key().public_bytes_raw(), key)
+    return found
 
 
 def _fingerprint(path: Path) -> tuple[int, int]:

@@ -14,13 +14,15 @@ from node import limits
 from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.notices import Cosigned, Wanted, encode_notice
 from node.trust import cosigning
-from node.trust.checkpoints import NO_DEMAND
+from node.trust.checkpoints import NO_DEMAND, LogKeyMissing
 from node.trust.keys.signing_keys import CosignerKeys, next_key_file
+from stele.common.files import write_private
 from stele.format.cosignature import Cosigner
-from stele.format.key_statement import retire_replica_text, set_replica_text
-from stele.format.note import sign_note
+from stele.format.key_statement import retire_replica_text, set_log_text, set_replica_text
+from stele.format.note import SigningKey, sign_note
+from stele.key_files.private_keys import encode_private_key
 from stele.verify.checkpoint import parse_checkpoint_text
-from stele.verify.note import VerifierKey, open_note
+from stele.verify.note import VerifierKey, open_note, split_note
 from storage.commands import (
     CreateLedger,
     CreateTable,
@@ -35,7 +37,7 @@ from storage.commands import (
 )
 from storage.database.engine import Batch
 from storage.errors import InvariantBroken
-from storage.journal.checkpoints import CheckpointRows
+from storage.journal.checkpoints import CheckpointRows, Cosignature
 from tests.node.cosigners import LEDGER, CosigningNode, World, at_once, ed25519_of
 from tests.storage.index.replica import Replica
 
@@ -452,6 +454,67 @@ async def test_who_asks_for_a_checkpoint_that_is_on_its_way_gets_it_from_the_dis
     on_disk.set()
     await signing
     assert note == node.store.checkpoints.note(node.info.number, size)
+
+
+async def test_a_reader_and_the_cosigning_task_share_one_sync(world: World) -> None:
+    world.write()
+    node, on_disk, syncs = world["n0"], asyncio.Event(), []
+    sealed = node.store.sealed(LEDGER)
+    assert sealed is not None
+
+    async def sync() -> None:
+        syncs.append(1)
+        await on_disk.wait()
+
+    signing = asyncio.create_task(node.checkpoints.sign_beside(node.cosigning.newly_sealed(), sync))
+    reading = asyncio.create_task(node.checkpoints.of_seal_beside(LEDGER, sealed, sync))
+    await asyncio.sleep(0)
+    assert not reading.done()
+    on_disk.set()
+    await asyncio.gather(signing, reading)
+    assert len(syncs) == 1
+
+
+def served_note(node: CosigningNode) -> str:
+    sealed = node.store.sealed(LEDGER)
+    assert sealed is not None
+    return at_once(node.checkpoints.of_seal(LEDGER, sealed))
+
+
+def test_a_served_note_follows_seals_replicas_and_witnesses(world: World) -> None:
+    node = world["n0"]
+    for _ in range(2):
+        size = world.write()
+        assert served_note(node).splitlines()[1] == str(size)
+        assert "demo/n1" not in served_note(node)
+        world.turn()
+        assert "demo/n1" in served_note(node)
+        line = Cosignature(node.info.number, size, b"1234", "witness", "— witness AAAA\n")
+        node.store.checkpoints.keep_cosignatures([line])
+        assert served_note(node).endswith(line.line)
+
+
+def test_a_served_note_follows_the_keys_of_the_journal_and_of_the_file(world: World, tmp_path: Path) -> None:
+    node, old, new = world["n0"], world.log.private_key, Ed25519PrivateKey.generate()
+    world.write()
+    served_note(node)
+
+    def is_signed_by(key: Ed25519PrivateKey) -> bool:
+        signer = SigningKey(node.checkpoints.origin(node.info), key)
+        return signer.sign(split_note(served_note(node))[0]) in served_note(node)
+
+    successor = SigningKey(world.log.name, new)
+    world.state(sign_note(set_log_text(successor.verifier_key()), world.log, successor))
+    with pytest.raises(LogKeyMissing):
+        served_note(node)
+    write_private(tmp_path / "log-key.pem", encode_private_key(new))
+    assert is_signed_by(new)
+
+    world.write()
+    assert not is_signed_by(old)
+    write_private(tmp_path / "log-key.pem", encode_private_key(new) + encode_private_key(old))
+    node.log_keys.public_keys()  # It reloads the file.
+    assert is_signed_by(old)
 
 
 def signers_of_keys(node: CosigningNode, size: int) -> list[str]:
