@@ -7,6 +7,7 @@ from dataclasses import fields
 from decimal import Decimal
 
 from node.query.codec import CodecName
+from node.query.pages import Page
 from stele.query.plan.explain import Reading
 from stele.query.plan.statement import Plan
 from stele.query.postgres.tokens import tokenize
@@ -14,6 +15,7 @@ from stele.query.syntax import tree
 from stele.query.values.decimals import decimal_in
 from stele.query.values.model import Exact, Value
 from stele.query.values.names import fold, words
+from stele.query.values.timestamps import Timestamp
 
 STATEMENT_LENGTH_MAX = 512
 TREE_NODES_MAX = 64
@@ -23,20 +25,26 @@ LOWERED_NODES_MAX = 192
 It exceeds TREE_NODES_MAX because that dialect expands `*` and makes each column a named path.
 """
 
-DOCUMENTS_MAX = 8
-DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 128, "ion": 64}
+PAGES_MAX = 6
+DOCUMENTS_MAX = 32
+DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 512, "ion": 64}
 """The most values in the documents that a statement may read on the event loop, by codec.
 
 The number is estimated without decoding, by counting commas and opening brackets.
 """
 
-READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 8 << 10, "ion": 2 << 10}
+READ_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 16 << 10, "ion": 2 << 10}
 
 VALUES_MAX = 256
+"""The most values in a statement's parameters, and in its literals."""
+
+RUN_VALUES_MAX: Mapping[CodecName, int] = {"json": 1_024, "ion": 256}
+"""The most values in the documents and rows of a run, by codec."""
+
 TEXT_LENGTH_MAX = 32 << 10
 """The most characters that a statement may process on the event loop.
 
-Like VALUES_MAX, the limit applies once to the parameters, and separately to documents and rows together.
+The limit applies once to the parameters, and separately to documents and rows together.
 """
 
 NUMBER_DIGITS_MAX = 40
@@ -44,12 +52,13 @@ NUMBER_DIGITS_MAX = 40
 
 _NUMBER_MAX = 10**NUMBER_DIGITS_MAX
 _NUMBER_MIN = 1 / _NUMBER_MAX
+_OF_FIXED_SIZE = frozenset((type(None), bool, Timestamp))
 
 _STATEMENTS = (tree.Select, tree.Insert, tree.Update, tree.Delete)
 _PARTS = (
     *(tree.Source, tree.Column, tree.Star, tree.OnlyValue, tree.Returning, tree.Assign, tree.Remove),
     *(tree.Literal_, tree.Parameter, tree.Name, tree.Path, tree.Field, tree.Index),
-    *(tree.Object, tree.Collection, tree.Operation, tree.IsType),
+    *(tree.Object, tree.Collection, tree.Operation, tree.IsType, tree.Sort),
 )
 _OPERATORS = frozenset(("=", "<>", "!=", "<", "<=", ">", ">=", "AND", "OR", "NOT", "+", "-", "*", "/"))
 _POSTGRES_MARKS = _OPERATORS | {"(", ")", ",", ".", ";", "::"}
@@ -60,20 +69,22 @@ class TooCostly(Exception):
     """A statement exceeds a bound of this module, and belongs in a worker process."""
 
 
-def check_documents(documents: Sequence[bytes], codec: CodecName) -> None:
-    """Raise TooCostly if the documents are too many or too large to decode."""
-    if len(documents) > DOCUMENTS_MAX or sum(map(len, documents)) > READ_SIZE_BYTES_MAX[codec]:
-        raise TooCostly
+def are_small(pages: Sequence[Page], codec: CodecName) -> bool:
+    """Whether a statement's pages are few and small enough to decode on the event loop."""
+    documents = [each for page in pages for _, each in page.documents]
+    if len(pages) > PAGES_MAX or len(documents) > DOCUMENTS_MAX:
+        return False
+    if sum(map(len, documents)) > READ_SIZE_BYTES_MAX[codec]:
+        return False
     text = b"".join(documents)
-    if len(text) - len(text.translate(None, b",[{")) > DOCUMENT_PARTS_MAX[codec]:
-        raise TooCostly
+    return len(text) - len(text.translate(None, b",[{")) <= DOCUMENT_PARTS_MAX[codec]
 
 
 class ValueBudget:
-    """Counts values against VALUES_MAX and TEXT_LENGTH_MAX."""
+    """Counts values against `values_max`, and characters against TEXT_LENGTH_MAX."""
 
-    def __init__(self) -> None:
-        self._values = VALUES_MAX
+    def __init__(self, values_max: int = VALUES_MAX) -> None:
+        self._values = values_max
         self._length = TEXT_LENGTH_MAX
 
     def spend(self, value: Value) -> None:
@@ -83,6 +94,8 @@ class ValueBudget:
         """
         rest = [value]
         for each in rest:
+            if type(each) in _OF_FIXED_SIZE or (type(each) is int and abs(each) < _NUMBER_MAX):
+                continue
             if type(each) is Exact:
                 each = each.whole
             if isinstance(each, str):
@@ -128,13 +141,15 @@ def _check_number(number: float | Decimal) -> None:
 def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
     """A statement's case-folded identifiers, or None if its plan is too costly for the event loop.
 
-    A cheap plan is short, reads at most one table, by key or by equality on an index, and has only
-    expressions whose cost is linear in their operands.
+    A cheap plan is short, and has only expressions whose cost is linear in their operands. It reads at most
+    one table: by key, by equality on an index, or in the order of an index up to a LIMIT.
     """
     root = plan.tree
     if len(statement) > STATEMENT_LENGTH_MAX or not isinstance(root, _STATEMENTS) or plan.past_tables:
         return None
-    if len(plan.readings) != (not isinstance(root, tree.Insert)) or not all(map(_reads_few, plan.readings)):
+    if len(plan.readings) != (not isinstance(root, tree.Insert)):
+        return None
+    if not all(_reads_few(each, root) for each in plan.readings):
         return None
     types: Sequence[str] | None = getattr(plan, "parameter_names", None)  # Only in PostgreSQL's dialect.
     if types is not None and not _is_cheap_postgres(statement, types):
@@ -180,10 +195,12 @@ def _is_resolved_call(node: tree.Node) -> bool:
     return isinstance(node, tree.Call) and (node.routine is not None or node.function == "UTCNOW")
 
 
-def _reads_few(reading: Reading) -> bool:
+def _reads_few(reading: Reading, root: tree.Node) -> bool:
     access = reading.access
     is_equality = access.fields > 0 and access.fixed_fields >= access.fields
-    return is_equality and not access.arms and reading.missing_index is None
+    has_limit = isinstance(root, tree.Select) and root.limit is not None
+    is_page = has_limit and access.index is not None and access.is_ordered
+    return (is_equality or is_page) and not access.arms and reading.missing_index is None
 
 
 def _is_allowed(node: tree.Node, root: tree.Node) -> bool:

@@ -2,7 +2,7 @@
 
 Most pages are available without waiting. The evaluator is synchronous, so if a read must wait, the statement
 is aborted and rerun once the page has arrived. A statement that exceeds a cost limit moves to a worker, with
-the pages already read.
+the pages already read. Its next runs go straight to a worker, until one of them stays within the limits.
 """
 
 from __future__ import annotations
@@ -15,12 +15,20 @@ from typing import Any, TypeVar, cast
 
 from msgspec import msgpack
 
-from node.query.codec import Codec, CodecName
-from node.query.cost_limits import TooCostly, ValueBudget, cheap_names, check_documents
+from node.query.codec import CodecName
+from node.query.cost_limits import (
+    RUN_VALUES_MAX,
+    STATEMENT_LENGTH_MAX,
+    TooCostly,
+    ValueBudget,
+    are_small,
+    cheap_names,
+)
 from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
 from node.query.lookup import LookupResult, ReadDocument, is_lookup, look_up
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest
 from node.query.reading import Page, Wanted
+from node.query.reuse import Shared, shared
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
 from stele.query.values.names import fold
@@ -38,7 +46,6 @@ PLANNING_BURST_S = 0.01
 SCHEMAS_SIZE_BYTES_MAX = 4 << 10
 """The size limit for the declarations and indexes of the tables that a statement names."""
 
-PAGES_MAX = 6
 PARAMETERS_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 2 << 10, "ion": 512}
 
 _LEFT_TO_GENERAL_PATH = (TooCostly, *REFUSED)
@@ -69,19 +76,25 @@ class InNode:
 
         `names` are the statement's identifiers that may be table names.
         """
-        _keep(self._names, (ask.statement, ask.codec, ask.postgres), names, STATEMENTS_KEPT)
+        if len(ask.statement) <= STATEMENT_LENGTH_MAX:  # The worker may have judged a shorter template.
+            _keep(self._names, _shared(ask)[1], names, STATEMENTS_KEPT)
+
+    def dismiss(self, ask: StatementRequest) -> None:
+        """Send a statement straight to a worker, until a worker finds it cheap again."""
+        self._names.pop(_shared(ask)[1], None)
 
     def attempt(self, ask: StatementRequest, read_page: _ReadPage) -> Attempt | None:
         """Prepare to run a statement in the node; None if it needs a worker."""
-        text = ask.statement, ask.codec, ask.postgres
+        general, text = _shared(ask)
+        ask = general.ask
         names = self._names.get(text)
         if names is None or _has_long_parameters(ask):
             return None
         self._names.move_to_end(text)
         tables = [each for each in ask.tables if fold(each.name) in names]
         if ask.postgres is not None and ask.writes_max:
-            tables = _with_linked(tables, ask.tables)
-        prepared = self._prepared(ask, schemas_of(tables))
+            tables = with_linked(tables, ask.tables)
+        prepared = self._fitted(general, schemas_of(tables))
         if prepared is None:
             return None
         if is_lookup(prepared.plan):
@@ -95,19 +108,29 @@ class InNode:
 
         `named` maps case-folded table names to the schemas that the client may access, without statistics.
         """
-        text = ask.statement, ask.codec, ask.postgres
+        general, text = _shared(ask)
+        ask = general.ask
         names = self._lookups.get(text)
         if names is None or ask.describes or ask.as_of_us is not None or _has_long_parameters(ask):
             return None
         self._lookups.move_to_end(text)
         tables = named(names)
-        prepared = self._prepared(ask, tables)
+        prepared = self._fitted(general, tables)
         if prepared is None or not is_lookup(prepared.plan):
             return None
         try:
-            return look_up(ask, prepared, tables, _BoundedCodec(codec_named(ask.codec)), read)
+            return look_up(ask, prepared, tables, _BoundedCodec(ask.codec), read)
         except _LEFT_TO_GENERAL_PATH:
             return None
+
+    def _fitted(self, general: Shared, schemas: tuple[Table, ...]) -> Prepared | None:
+        prepared = self._prepared(general.ask, schemas)
+        try:
+            if general.shown is not None:  # A short constant can be a huge number.
+                ValueBudget().spend(general.ask.parameters)
+        except TooCostly:
+            return None
+        return prepared and general.fitted(prepared)
 
     def _prepared(self, ask: StatementRequest, schemas: tuple[Table, ...]) -> Prepared | None:
         key = ask.statement, schemas, ask.codec, ask.strict, ask.postgres
@@ -133,11 +156,16 @@ class InNode:
         return prepared
 
 
+def _shared(ask: StatementRequest) -> tuple[Shared, _Text]:
+    general = shared(ask, STATEMENT_LENGTH_MAX)
+    return general, (general.ask.statement, ask.codec, general.ask.postgres)
+
+
 def _has_long_parameters(ask: StatementRequest) -> bool:
     return len(msgpack.encode((ask.parameters, ask.types))) > PARAMETERS_SIZE_BYTES_MAX[ask.codec]
 
 
-def _with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
+def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
     """Add the tables linked to `named` by foreign keys, which a write in PostgreSQL's dialect checks."""
     names = {each.name for each in named}
     wanted = names | {link.table for each in named for link in references_of(each.declaration)}
@@ -195,7 +223,7 @@ class Attempt:
         self._prepared = prepared
         self._tables = tables
         self._read_page = read_page
-        self._values = _BoundedCodec(codec_named(ask.codec))
+        self._values = _BoundedCodec(ask.codec)
         self._read: list[tuple[Wanted, Page]] = []
         self._replayed = 0
 
@@ -217,7 +245,8 @@ class Attempt:
         return await self._read_page(wanted)
 
     def _run(self) -> Answer | Refusal:
-        self.sent, self._replayed, self._values.allowance = [], 0, ValueBudget()
+        self.sent, self._replayed = [], 0
+        self._values.allowance = ValueBudget(RUN_VALUES_MAX[self._ask.codec])
         try:
             return execute(
                 self._ask, self._prepared, self._tables, self._values, self._replay, self.sent.append
@@ -229,13 +258,10 @@ class Attempt:
 
     def _replay(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
         if self._replayed == len(self._read):
-            if self._replayed == PAGES_MAX:
-                raise TooCostly
             self._read.append((wanted[0], self._at_once(wanted[0])))
         asked, page = self._read[self._replayed]
-        if asked != wanted[0]:
+        if asked != wanted[0] or not are_small([each for _, each in self._read], self._ask.codec):
             raise TooCostly
-        check_documents([each for _, read in self._read for _, each in read.documents], self._ask.codec)
         self._replayed += 1
         return [page]
 
@@ -254,9 +280,9 @@ class Attempt:
 class _BoundedCodec:
     """A codec that raises TooCostly once a statement has handled too much data for the event loop."""
 
-    def __init__(self, values: Codec) -> None:
-        self.allowance = ValueBudget()
-        self._values = values
+    def __init__(self, codec: CodecName) -> None:
+        self.allowance = ValueBudget(RUN_VALUES_MAX[codec])
+        self._values = codec_named(codec)
         self._parameters: list[Value] | None = None
 
     @property

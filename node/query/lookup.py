@@ -14,7 +14,7 @@ from typing import NamedTuple, NoReturn
 from msgspec.json import encode
 
 from node.query.codec import Codec
-from node.query.cost_limits import TooCostly, check_documents
+from node.query.cost_limits import TooCostly, are_small
 from node.query.execution import Prepared, context_of, observed
 from node.query.messages import StatementRequest
 from node.query.missed import MissedFieldCheck
@@ -62,9 +62,11 @@ def look_up(
         payload = read(reading.table, key) if is_key(key) else None
         if payload is None:
             return ()
-        check_documents([payload], ask.codec)
+        page = Page([(key, payload)])
+        if not are_small([page], ask.codec):
+            raise TooCostly
         keys.append(key)
-        MissedFieldCheck(paths, context.warn).examine(ByKey(reading.table, key), Page([(key, payload)]))
+        MissedFieldCheck(paths, context.warn).examine(ByKey(reading.table, key), page)
         return [(key, values.document(payload, declaration))]
 
     planned.check_parameters(len(ask.parameters))

@@ -169,7 +169,7 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
 
     warnings: tuple[str, ...] = ()
     cheap_names: frozenset[str] | None = None
-    """The statement's possible table names if it is cheap enough to run in the node; otherwise None."""
+    """The statement's possible table names if this run was cheap enough for the node; otherwise None."""
 
     sources: tuple[Past, ...] | None = None
     """The tables that the statement reads. For a write, this is set only in PostgreSQL's dialect."""
@@ -188,6 +188,8 @@ class Refusal(msgspec.Struct, frozen=True, tag=True):
     table: str | UnsetType = UNSET
     constraint: str | UnsetType = UNSET
     duplicate: str | UnsetType = UNSET
+    is_unplanned: bool = False
+    """Whether planning failed. The message may then depend on tables that the statement does not name."""
 
 
 encode = msgspec.msgpack.encode

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -27,6 +27,8 @@ class PostgresMetadata(NamedTuple):
     description: Description
     columns_line: bytes
     warnings: tuple[str, ...]
+    conversions: Sequence[tuple[int, Callable[[str], object]]] | None
+    """The checks of the constants, if the statement is a template (node.query.reuse)."""
 
 
 def prepare_postgres(
@@ -35,6 +37,7 @@ def prepare_postgres(
     """A plan, its statement with the literals masked, and its description. Raises QueryError."""
     # Imported on demand: not all nodes need it, and it loads slowly.
     from stele.query.postgres.statement import plan
+    from stele.query.postgres.templates import conversions
 
     planned = plan(
         statement,
@@ -54,10 +57,11 @@ def prepare_postgres(
     description = Description(planned.command, parameters, columns)
     read = {each.name: each.declaration for each in tables if each.name in planned.from_tables} | dict(former)
     warnings = _untyped_mirrors(read) if any(each.is_beside_source for each in tables) else ()
+    converted = conversions(planned) if postgres.parameter_types else None
     return (
         planned,
         without_literals(statement),
-        PostgresMetadata(description, encode(columns) + b"\n", warnings),
+        PostgresMetadata(description, encode(columns) + b"\n", warnings, converted),
     )
 
 

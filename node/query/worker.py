@@ -17,14 +17,14 @@ from functools import lru_cache
 from os import nice
 from pathlib import Path
 from time import time_ns
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from node import limits
 from node.query.codec import CodecName
-from node.query.cost_limits import cheap_names
+from node.query.cost_limits import PAGES_MAX, are_small, cheap_names
 from node.query.execution import (
     REFUSED,
     Former,
@@ -39,6 +39,7 @@ from node.query.execution import (
 )
 from node.query.messages import Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
 from node.query.reading import Page, Wanted
+from node.query.reuse import shared
 from stele.common.piped_child import receive, send
 from stele.common.system import limit_memory
 from stele.query.syntax.schema import Table
@@ -78,6 +79,8 @@ class _Node:
         """The prefetch request whose response has not been received yet, if any."""
         self._received: dict[Wanted, Sequence[Page]] = {}
         """Read-ahead pages that were received but not yet used, by request."""
+        self.first_pages: list[Page] = []
+        """Enough of the statement's first pages to tell whether the node could have run it."""
 
     def send(self, message: msgspec.Struct) -> None:
         self._answers.write(framed(message))
@@ -98,6 +101,7 @@ class _Node:
     def finish(self, result: Answer | Refusal) -> None:
         self._receive_awaited()
         self._received.clear()
+        self.first_pages = []
         self.send(result)
 
     def _receive_awaited(self) -> None:
@@ -110,6 +114,8 @@ class _Node:
         given = _read(self._requests)
         if not isinstance(given, Given):
             raise EOFError
+        if len(self.first_pages) <= PAGES_MAX:
+            self.first_pages += given.pages
         return given.pages
 
 
@@ -146,31 +152,58 @@ def _answered(ask: StatementRequest, node: _Node) -> Answer | Refusal:
         return Refusal("internal-error", "the query failed unexpectedly: the node's log has the cause")
 
 
-def _run(ask: StatementRequest, node: _Node) -> Answer | Refusal:
+class _Runnable(NamedTuple):
+    ask: StatementRequest
+    prepared: Prepared
+    cheap_names: frozenset[str] | None
+
+
+def _with_shared_plan(ask: StatementRequest, schemas: tuple[Table, ...]) -> _Runnable | None:
+    general = shared(ask, STATEMENT_KEPT_LENGTH_MAX)
+    if general.shown is None:
+        return None
+    ask = general.ask
+    try:
+        prepared, names = _planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, ())
+    except REFUSED:
+        return None  # The statement's own plan reports the error, with its position.
+    fitted = general.fitted(prepared)
+    return None if fitted is None else _Runnable(ask, fitted, names)
+
+
+def _with_own_plan(ask: StatementRequest, schemas: tuple[Table, ...], node: _Node) -> _Runnable:
     is_kept = len(ask.statement) <= STATEMENT_KEPT_LENGTH_MAX
     planned, sources = (_planned, _sources) if is_kept else (_planned.__wrapped__, sources_of)
-    schemas = _shared(schemas_of(ask.tables))
     former: Former = ()
+    if may_read_past(ask.statement):
+        ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
+        former = former_declarations(
+            ask, sources(ask.statement, schemas, ask.codec, ask.postgres), node.read_pages
+        )
+    return _Runnable(ask, *planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, former))
+
+
+def _run(ask: StatementRequest, node: _Node) -> Answer | Refusal:
+    schemas = _interned(schemas_of(ask.tables))
     try:
-        if may_read_past(ask.statement):
-            ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
-            former = former_declarations(
-                ask, sources(ask.statement, schemas, ask.codec, ask.postgres), node.read_pages
-            )
-        prepared, names = planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, former)
+        ask, prepared, names = _with_shared_plan(ask, schemas) or _with_own_plan(ask, schemas, node)
+    except REFUSED as error:
+        return replace(refusal_of(error, ask), is_unplanned=True)
+    try:
         values = codec_named(ask.codec)
         found = execute(ask, prepared, ask.tables, values, node.read_pages, node.send, node.read_ahead)
     except REFUSED as error:
         return refusal_of(error, ask)
-    return replace(found, cheap_names=names) if isinstance(found, Answer) else found
+    is_cheap = names is not None and are_small(node.first_pages, ask.codec)
+    return replace(found, cheap_names=names) if is_cheap and isinstance(found, Answer) else found
 
 
 _sources = lru_cache(STATEMENTS_KEPT)(sources_of)
 _schemas: dict[tuple[Table, ...], tuple[Table, ...]] = {}
 
 
-def _shared(schemas: tuple[Table, ...]) -> tuple[Table, ...]:
-    """Intern `schemas`, so that cached plans share one copy. Each request brings all of a ledger's tables."""
+def _interned(schemas: tuple[Table, ...]) -> tuple[Table, ...]:
+    """Intern `schemas`, so that cached plans share one copy. A request may bring all of a ledger's tables."""
     if (known := _schemas.get(schemas)) is not None:
         return known
     if sum(map(len, _schemas)) + len(schemas) > TABLES_KEPT:

@@ -31,6 +31,7 @@ from node.query.reading import Page, Wanted
 from node.query.statistics import QueryStatistics
 from node.service.query_limits import QueryLimits
 from stele.common.piped_child import end_async, receive_async, start_async
+from stele.query.syntax.schema import Table
 from stele.wire.postgres import PAGE_RULE, QUERY_CANCELED
 
 QUERIES_LONG_MAX = 2
@@ -59,6 +60,9 @@ WORKER_START_TIMEOUT_S = 60.0
 ReadPage = Callable[[Wanted], Awaitable[Page]]
 TakeRows = Callable[[bytes], Awaitable[None]]
 """Receives rows, one JSON value a line. The query waits for it."""
+
+AllTables = Callable[[], list[Table]]
+"""Returns all of a client's tables, for a request that has only those that its statement names."""
 
 _LONG_NICENESS = 10
 
@@ -125,13 +129,17 @@ class QueryWorkers:
     _idle: list[_Worker] = field(default_factory=list, init=False)
     _running: list[_Running] = field(default_factory=list, init=False)
 
-    async def answer(self, ask: StatementRequest, read_page: ReadPage, take: TakeRows) -> Answer:
+    async def answer(
+        self, ask: StatementRequest, read_page: ReadPage, take: TakeRows, all_tables: AllTables | None = None
+    ) -> Answer:
         """Run a statement, and pass all of its rows to `take`. Raises as `run` does."""
-        found = await self.run(ask, read_page, take)
+        found = await self.run(ask, read_page, take, all_tables)
         await take(found.lines)
         return found
 
-    async def run(self, ask: StatementRequest, read_page: ReadPage, take: TakeRows) -> Answer:
+    async def run(
+        self, ask: StatementRequest, read_page: ReadPage, take: TakeRows, all_tables: AllTables | None = None
+    ) -> Answer:
         """Run a statement, and pass its rows to `take`, except the last ones, which are in the answer.
 
         Time in `take` counts towards the query's timeout. The answer has the changes that the statement
@@ -140,12 +148,19 @@ class QueryWorkers:
         """
         ask = replace(ask, scanned_max=QUERY_SCANNED_MAX, refuses_scans=self.allowed.is_strict)
         attempt = self.in_node.attempt(ask, read_page)
-        found = None if attempt is None else await attempt.run()
-        if attempt is None or found is None:
-            found = await self._in_worker(ask, read_page if attempt is None else attempt.page, take)
+        if attempt is None:
+            found = await self._in_worker(ask, read_page, take)
+        elif (ran := await attempt.run()) is None:
+            self.in_node.dismiss(ask)
+            found = await self._in_worker(ask, attempt.page, take)
         else:
+            found = ran
             for each in attempt.sent:
                 await self._note(each, ask, take)
+        is_unplanned = isinstance(found, Refusal) and found.is_unplanned
+        # An error may suggest any table.
+        if is_unplanned and all_tables is not None and len(tables := all_tables()) > len(ask.tables):
+            found = await self._in_worker(replace(ask, tables=tables), read_page, take)
         if isinstance(found, Refusal):
             raise Problem(
                 found.kind,
@@ -160,14 +175,16 @@ class QueryWorkers:
             )
         return found
 
-    async def whole(self, ask: StatementRequest, read_page: ReadPage) -> Answer:
+    async def whole(
+        self, ask: StatementRequest, read_page: ReadPage, all_tables: AllTables | None = None
+    ) -> Answer:
         """Run a statement, and return all of its rows in `Answer.lines`. Raises as `run` does."""
         pieces: list[bytes] = []
 
         async def take(lines: bytes) -> None:
             pieces.append(lines)
 
-        found = await self.answer(ask, read_page, take)
+        found = await self.answer(ask, read_page, take, all_tables)
         return replace(found, lines=b"".join(pieces))
 
     async def _in_worker(

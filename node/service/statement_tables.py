@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -10,13 +12,22 @@ from msgspec.structs import replace
 from node.access.roles import Principal
 from node.ledger.transaction import Transaction
 from node.query.execution import schemas_of
+from node.query.in_node import with_linked
 from stele.query.syntax.schema import Index, Table
+from stele.query.syntax.tokens import may_read_past
 from stele.query.values.names import fold
 from stele.rules.contexts import SOURCE_TABLE
 from storage.index.reading import HeldIndex, IndexInfo
 from storage.view import SchemaStamp, TableInfo, View
 
 LEDGERS_CACHED = 64
+
+SEARCHED_LENGTH_MAX = 8_192
+"""The length of the longest statement that the event loop searches for names. Others get all tables."""
+
+_command = re.compile(r"\s*(select|with|insert|update|delete)\b").match
+_words = re.compile(r"\w+", re.ASCII).findall
+_words_with_hyphens = re.compile(r"[\w-]+", re.ASCII).findall
 
 
 class _Forms(NamedTuple):
@@ -30,10 +41,13 @@ class _Forms(NamedTuple):
 
 class _Schema(NamedTuple):
     stamp: SchemaStamp | None
-    tables: list[_Forms]
+    tables: dict[str, _Forms]
     indexes: Mapping[tuple[str, str], HeldIndex]
-    for_plans: list[tuple[str, Table]]
-    """(case-folded name, schema without statistics) for each table, for use in plan cache keys."""
+    for_plans: dict[str, list[Table]]
+    """The schemas without statistics, for use in plan cache keys, by case-folded name."""
+
+    linked: dict[str, list[str]]
+    """For each table written so far, the tables that share a foreign key with it."""
 
 
 _SCHEMAS: dict[int, _Schema] = {}
@@ -43,13 +57,17 @@ _SCHEMAS: dict[int, _Schema] = {}
 def hold_tables(
     view: View, principal: Principal, transaction: Transaction | None, statement: str | None = None
 ) -> list[Table]:
-    """Return the tables that the principal may read or write.
+    """Return the tables that the principal may read or write: all, or those that `statement` may use.
 
     Pins the view's indexes, so the caller must call `view.release_indexes()` afterwards.
     """
-    ledger, found = view.ledger, []
-    for created_seq, table, watched, written in _held_schema(view).tables:
-        name = table.name
+    ledger, found, schema = view.ledger, [], _held_schema(view)
+    names = None if statement is None else _used_by(statement, schema)
+    if names is not None and not _first_declared(names, schema, principal, ledger):
+        # An answer names the types of its values only if the client has some declared table.
+        names.update(_first_declared(schema.tables, schema, principal, ledger))
+    for name in schema.tables if names is None else sorted(names):
+        created_seq, table, watched, written = schema.tables[name]
         may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
         if may_read or may_write:
             _, documents = view.use_of(name, created_seq)
@@ -64,6 +82,32 @@ def hold_tables(
     return found
 
 
+def _used_by(statement: str, schema: _Schema) -> set[str] | None:
+    """The tables that a statement may use, and perhaps a few more; None if it may use any."""
+    if len(statement) > SEARCHED_LENGTH_MAX or may_read_past(statement):
+        return None
+    text = fold(statement)
+    if (command := _command(text)) is None:
+        return None
+    words = {*_words(text), *_words_with_hyphens(text)}
+    names = {table.name for word in words for table in schema.for_plans.get(word, ())}
+    if command[1] == "select":
+        return names
+    for name in names.difference(schema.linked):
+        linked = with_linked([schema.tables[name].plain], [each.plain for each in schema.tables.values()])
+        schema.linked[name] = [each.name for each in linked]
+    return {each for name in names for each in schema.linked[name]}
+
+
+def _first_declared(names: Iterable[str], schema: _Schema, principal: Principal, ledger: str) -> list[str]:
+    """The first of these tables that is declared, and that the principal may use; empty if there is none."""
+    for name in names:
+        is_declared = schema.tables[name].plain.declaration is not None
+        if is_declared and (principal.may("read", ledger, name) or principal.may("write", ledger, name)):
+            return [name]
+    return []
+
+
 def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tuple[Table, ...]:
     """Return the schemas of the tables in `names` (case-folded) that the principal may read or write.
 
@@ -74,12 +118,11 @@ def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tu
     finally:
         view.release_indexes()
     ledger, found = view.ledger, []
-    for folded, table in tables:
-        if folded in names:
-            name = table.name
-            may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
-            if may_read or may_write:
-                found.append(replace(table, may_read=may_read, may_write=may_write))
+    for table in sorted([each for name in names for each in tables.get(name, ())], key=attrgetter("name")):
+        name = table.name
+        may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
+        if may_read or may_write:
+            found.append(replace(table, may_read=may_read, may_write=may_write))
     return tuple(found)
 
 
@@ -94,9 +137,11 @@ def _held_schema(view: View) -> _Schema:
     ):
         view.hold_again(schema.indexes)
         return schema
-    tables = [_forms(view, each) for each in tables_of(view, with_system=True)]
-    for_plans = [(fold(each.name), each) for each in schemas_of(each.plain for each in tables)]
-    schema = _Schema(stamp, tables, view.held_indexes, for_plans)
+    tables = {each.name: _forms(view, each) for each in tables_of(view, with_system=True)}
+    for_plans: dict[str, list[Table]] = {}
+    for table in schemas_of(each.plain for each in tables.values()):
+        for_plans.setdefault(fold(table.name), []).append(table)
+    schema = _Schema(stamp, tables, view.held_indexes, for_plans, {})
     if stamp is not None:
         _SCHEMAS[id(stamp.catalogue)] = schema
         if len(_SCHEMAS) > LEDGERS_CACHED:

@@ -24,12 +24,12 @@ from node.query.messages import Answer, StatementRequest, Write
 from node.service.counters import Counters
 from node.service.declaring import Declaring
 from node.service.query_progress import Report, reporting
-from node.service.query_workers import QueryWorkers, TakeRows
+from node.service.query_workers import AllTables, QueryWorkers, TakeRows
 from node.service.schema_changes import SchemaChanges, row_of, show_block
 from node.service.schema_claims import SchemaClaims
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads, content_of
-from node.service.statement_tables import named_schemas
+from node.service.statement_tables import hold_tables, named_schemas
 from node.service.stored_refusals import with_names
 from node.service.views import Views
 from node.service.writer import (
@@ -150,7 +150,7 @@ class Statements:
         if not names_reads and (done := await self._look_up(sender, view, ask)) is not None:
             return done
         reads = StatementReads(sender, self.views, view)
-        with reads.tables() as tables:
+        with reads.tables(None if names_reads else ask.statement) as tables:
             read_page = reads.pages_for(ask)
             named = NamedReads(tables, read_page) if names_reads else None
             if names_reads:  # A count or sum must read the documents, too.
@@ -159,7 +159,10 @@ class Statements:
                 _in_one_page(ask), tables=tables, ledger_id=view.ledger_id, prefers_speed=not names_reads
             )
             async with sender.unless_gone():
-                found = await self.workers.whole(ask, read_page if named is None else named.page)
+                if named is None:
+                    found = await self.workers.whole(ask, read_page, _all_tables(reads))
+                else:
+                    found = await self.workers.whole(ask, named.page)
             erased = await reads.erased(found.sources)
             await reads.check()
         keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
@@ -235,13 +238,13 @@ class Statements:
             if report is not None:
                 await report(count)
 
-        with reads.tables() as tables:
+        with reads.tables(ask.statement) as tables:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id, prefers_speed=transaction is None)
             pages = reads.pages_for(ask)
             reported = nullcontext(pages) if report is None else reporting(pages, report_permitted)
             async with reported as read_page, sender.unless_gone():
                 run = self.workers.answer if ask.postgres is None else self.workers.run
-                found = await run(ask, read_page, take_permitted)
+                found = await run(ask, read_page, take_permitted, _all_tables(reads))
             erased, last = await reads.erased(found.sources), b""
             if ask.postgres is not None:
                 await reads.check()
@@ -273,7 +276,13 @@ class Statements:
         erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
         return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased, tag=found.tag)
 
-    async def evaluate(self, reads: StatementReads, tables: list[Table], ask: StatementRequest) -> Answer:
+    async def evaluate(
+        self,
+        reads: StatementReads,
+        tables: list[Table],
+        ask: StatementRequest,
+        all_tables: AllTables | None = None,
+    ) -> Answer:
         """Compute a statement's rows and writes, without applying the writes.
 
         The caller must authenticate the client again, and then apply the writes.
@@ -286,7 +295,7 @@ class Statements:
             ledger_id=reads.view.ledger_id,
         )
         async with reads.sender.unless_gone():
-            found = await self.workers.whole(ask, reads.pages_for(ask))
+            found = await self.workers.whole(ask, reads.pages_for(ask), all_tables)
         if (notes := reads.sender.read_notes) is not None:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         if reads.transaction is not None:
@@ -314,8 +323,8 @@ class Statements:
     async def _run(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Answer:
         async def read() -> Answer:
             reads = StatementReads(sender, self.views, transaction.view, transaction, self._counters)
-            with reads.tables() as tables:
-                return await self.evaluate(reads, tables, _in_one_page(ask))
+            with reads.tables(ask.statement) as tables:
+                return await self.evaluate(reads, tables, _in_one_page(ask), _all_tables(reads))
 
         found = await self.writer.read_in_turn(transaction, sender.principal, read)
         await sender.check()
@@ -516,6 +525,10 @@ def _record(transaction: Transaction, ask: StatementRequest, found: Answer) -> N
     members |= {} if ask.postgres is None else ask.postgres.members()
     sent = {"statement": ask.statement, **members} if members else ask.statement
     transaction.add_statement(found.statement, canonicalize([sent, *ask.parameters]))
+
+
+def _all_tables(reads: StatementReads) -> AllTables:
+    return partial(hold_tables, reads.view, reads.sender.principal, reads.transaction)
 
 
 def _without_totals(table: Table) -> Table:

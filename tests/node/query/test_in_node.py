@@ -2,6 +2,7 @@
 
 import asyncio
 from decimal import Decimal
+from unittest.mock import patch
 
 import pytest
 from msgspec.json import encode
@@ -31,9 +32,9 @@ TABLES = [
 DOCUMENTS = {
     "a": {"n": 5, "name": "x"},
     "text": {"n": "5.00"},
-    "long": {"name": "x" * 9000},
-    "wide": {"n": [0] * 200},
-    "half": {"n": [0] * 100},
+    "long": {"name": "x" * 17_000},
+    "wide": {"n": [0] * 600},
+    "half": {"n": [0] * 400},
     "huge": {"n": "1e3000"},
 }
 
@@ -111,6 +112,7 @@ async def test_the_node_answers_as_a_worker_does(node):
         asked(BY_KEY, "a", rows_max=None),
         asked("SELECT n FROM T WHERE n = ? AND name <> 'y'", 5),
         asked("SELECT n FROM watched WHERE n = ?", 5),
+        asked("SELECT n FROM t WHERE n > ? ORDER BY n DESC LIMIT 20", 1),
         asked("SELECT ? AS v FROM t BY id WHERE id = 'a'", "1.50", types={"0": "decimal"}),
         asked(ADD, 2, "a"),
         asked(declared, "1.25", "text", types={"0": "decimal"}),
@@ -142,6 +144,25 @@ async def test_a_worker_takes_over_beyond_a_bound_and_no_page_is_read_twice(node
     await compare(node, ion(ADD, "1", '"a"'), ion(ADD, str(Decimal(10**50)) + ".", '"a"'), is_in_node=False)
     copies = "UPDATE t BY id SET a = n, b = n WHERE id = ?"
     await compare(node, asked(copies, "a"), asked(copies, "half"), is_in_node=False)
+
+
+async def test_an_ordinary_page_runs_in_the_node_and_a_long_one_is_begun_there_once(node):
+    ask = asked("SELECT * FROM t WHERE n = ? ORDER BY n LIMIT 100", 5)
+
+    async def begun(rows):
+        """How often the statement begins in the node, and in a worker."""
+
+        async def page(wanted):
+            document = encode({"n": 5} | dict.fromkeys("abcdefghij", "some text"))
+            return Page([(f"k{number}", document) for number in range(rows)])
+
+        before = node.in_worker
+        with patch.object(in_node, "execute", side_effect=in_node.execute) as execute:
+            assert (await node.workers.whole(ask, page)).lines.count(b"\n") == rows
+        return execute.call_count, node.in_worker - before
+
+    found = [await begun(rows) for rows in (20, 20, 50, 50, 50, 20, 20)]
+    assert found == [(0, 1), (1, 0), (1, 1), (0, 1), (0, 1), (0, 1), (1, 0)]
 
 
 async def test_a_kept_plan_is_not_used_for_other_permissions_or_indexes(node):
@@ -191,6 +212,8 @@ async def test_a_read_in_the_node_can_fail_wait_and_be_cancelled(node):
     [
         "SELECT * FROM t",
         "SELECT * FROM t WHERE n > 1",
+        "SELECT * FROM t WHERE n > 1 ORDER BY n",
+        "SELECT * FROM t WHERE n > 1 ORDER BY name LIMIT 5",
         "SELECT * FROM t WHERE name = 'x'",
         "SELECT * FROM t WHERE n = 1 AND name LIKE '%x%'",
         "SELECT name || name FROM t WHERE n = 1",

@@ -93,7 +93,7 @@ def test_forms_and_warnings(books):
 
 
 def test_errors_scans_and_large_values_take_the_general_path(books):
-    documents = {"long": {"n": "x" * 9000}, "huge": {"n": "1e3000"}, "clash": {"k": "other"}}
+    documents = {"long": {"n": "x" * 17_000}, "huge": {"n": "1e3000"}, "clash": {"k": "other"}}
     for asked in ((BY_KEY, "a"), (PRIMARY, 1), (POSTGRES, "1")):
         books.same(*asked)
     for key, document in documents.items():

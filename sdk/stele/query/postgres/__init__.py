@@ -9,5 +9,6 @@
 - Types: types, text_forms, numeric, floats, texts, bytea, times, time_*, zones, intervals, arrays, json*.
 - Functions: functions, operators, aggregates, regex, quoting, session.
 - Mirrored tables: mirrors, mirrored_constants.
+- Reuse of plans: templates.
 - Errors: sqlstates, system_relations.
 """

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from stele.query.postgres.sqlstates import Invalid, Unparsable
 from stele.query.syntax.tokens import DEFINING, TEXT_SIZE_MAX, Token, behind_with
@@ -123,7 +123,7 @@ def scan(text: str) -> Iterator[Token]:
             case "number":
                 yield Token("number", value, at)
             case "text":
-                yield Token("text", _QUOTE.sub(lambda each: "'" * (each[0] == "''"), value), at)
+                yield Token("text", unquoted(value), at)
             case "dollar":
                 yield Token("text", value, at)
             case "escaped":
@@ -138,6 +138,11 @@ def scan(text: str) -> Iterator[Token]:
                 )
             case "wrong" | "quoted":
                 raise Unparsable(UNREADABLE, at)
+
+
+def unquoted(value: str) -> str:
+    """The string that a span of the kind "text" stands for."""
+    return _QUOTE.sub(lambda each: "'" * (each[0] == "''"), value)
 
 
 def _unescaped(value: str, at: int) -> str:
@@ -175,8 +180,13 @@ def may_change(text: str) -> bool:
 
 def without_literals(text: str) -> str:
     """The statement without comments, and with a question mark for each text and number."""
+    return masked(text, spans(text))
+
+
+def masked(text: str, parts: Iterable[tuple[str, str, int, int]]) -> str:
+    """As `without_literals`, for a statement whose `spans` are known."""
     kept = [
         " " if kind == "space" else "?" if kind in (*_CONSTANTS, "wrong") else text[at:end]
-        for kind, _, at, end in spans(text)
+        for kind, _, at, end in parts
     ]
     return "".join(kept).strip()
