@@ -8,6 +8,7 @@ from decimal import Decimal
 
 from node.query.codec import CodecName
 from node.query.pages import Page
+from node.query.table_reader import QUERY_FIRST_PAGE_ROWS
 from stele.query.plan.explain import Reading
 from stele.query.plan.statement import Plan
 from stele.query.postgres.tokens import tokenize
@@ -26,7 +27,9 @@ It exceeds TREE_NODES_MAX because that dialect expands `*` and makes each column
 """
 
 PAGES_MAX = 6
-DOCUMENTS_MAX = 32
+DOCUMENTS_MAX = QUERY_FIRST_PAGE_ROWS
+"""A second page of an index must wait for its turn, and the node would then begin the statement again."""
+
 DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 512, "ion": 64}
 """The most values in the documents that a statement may read on the event loop, by codec.
 
@@ -58,7 +61,7 @@ _STATEMENTS = (tree.Select, tree.Insert, tree.Update, tree.Delete)
 _PARTS = (
     *(tree.Source, tree.Column, tree.Star, tree.OnlyValue, tree.Returning, tree.Assign, tree.Remove),
     *(tree.Literal_, tree.Parameter, tree.Name, tree.Path, tree.Field, tree.Index),
-    *(tree.Object, tree.Collection, tree.Operation, tree.IsType, tree.Sort),
+    *(tree.Object, tree.Collection, tree.Operation, tree.IsType),
 )
 _OPERATORS = frozenset(("=", "<>", "!=", "<", "<=", ">", ">=", "AND", "OR", "NOT", "+", "-", "*", "/"))
 _POSTGRES_MARKS = _OPERATORS | {"(", ")", ",", ".", ";", "::"}
@@ -141,15 +144,13 @@ def _check_number(number: float | Decimal) -> None:
 def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
     """A statement's case-folded identifiers, or None if its plan is too costly for the event loop.
 
-    A cheap plan is short, and has only expressions whose cost is linear in their operands. It reads at most
-    one table: by key, by equality on an index, or in the order of an index up to a LIMIT.
+    A cheap plan is short, reads at most one table, by key or by equality on an index, and has only
+    expressions whose cost is linear in their operands.
     """
     root = plan.tree
     if len(statement) > STATEMENT_LENGTH_MAX or not isinstance(root, _STATEMENTS) or plan.past_tables:
         return None
-    if len(plan.readings) != (not isinstance(root, tree.Insert)):
-        return None
-    if not all(_reads_few(each, root) for each in plan.readings):
+    if len(plan.readings) != (not isinstance(root, tree.Insert)) or not all(map(_reads_few, plan.readings)):
         return None
     types: Sequence[str] | None = getattr(plan, "parameter_names", None)  # Only in PostgreSQL's dialect.
     if types is not None and not _is_cheap_postgres(statement, types):
@@ -195,12 +196,10 @@ def _is_resolved_call(node: tree.Node) -> bool:
     return isinstance(node, tree.Call) and (node.routine is not None or node.function == "UTCNOW")
 
 
-def _reads_few(reading: Reading, root: tree.Node) -> bool:
+def _reads_few(reading: Reading) -> bool:
     access = reading.access
     is_equality = access.fields > 0 and access.fixed_fields >= access.fields
-    has_limit = isinstance(root, tree.Select) and root.limit is not None
-    is_page = has_limit and access.index is not None and access.is_ordered
-    return (is_equality or is_page) and not access.arms and reading.missing_index is None
+    return is_equality and not access.arms and reading.missing_index is None
 
 
 def _is_allowed(node: tree.Node, root: tree.Node) -> bool:

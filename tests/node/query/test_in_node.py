@@ -112,7 +112,6 @@ async def test_the_node_answers_as_a_worker_does(node):
         asked(BY_KEY, "a", rows_max=None),
         asked("SELECT n FROM T WHERE n = ? AND name <> 'y'", 5),
         asked("SELECT n FROM watched WHERE n = ?", 5),
-        asked("SELECT n FROM t WHERE n > ? ORDER BY n DESC LIMIT 20", 1),
         asked("SELECT ? AS v FROM t BY id WHERE id = 'a'", "1.50", types={"0": "decimal"}),
         asked(ADD, 2, "a"),
         asked(declared, "1.25", "text", types={"0": "decimal"}),
@@ -147,7 +146,7 @@ async def test_a_worker_takes_over_beyond_a_bound_and_no_page_is_read_twice(node
 
 
 async def test_an_ordinary_page_runs_in_the_node_and_a_long_one_is_begun_there_once(node):
-    ask = asked("SELECT * FROM t WHERE n = ? ORDER BY n LIMIT 100", 5)
+    ask = asked("SELECT * FROM t WHERE n = ?", 5)
 
     async def begun(rows):
         """How often the statement begins in the node, and in a worker."""
@@ -161,7 +160,7 @@ async def test_an_ordinary_page_runs_in_the_node_and_a_long_one_is_begun_there_o
             assert (await node.workers.whole(ask, page)).lines.count(b"\n") == rows
         return execute.call_count, node.in_worker - before
 
-    found = [await begun(rows) for rows in (20, 20, 50, 50, 50, 20, 20)]
+    found = [await begun(rows) for rows in (16, 16, 50, 50, 50, 16, 16)]
     assert found == [(0, 1), (1, 0), (1, 1), (0, 1), (0, 1), (0, 1), (1, 0)]
 
 
@@ -212,8 +211,7 @@ async def test_a_read_in_the_node_can_fail_wait_and_be_cancelled(node):
     [
         "SELECT * FROM t",
         "SELECT * FROM t WHERE n > 1",
-        "SELECT * FROM t WHERE n > 1 ORDER BY n",
-        "SELECT * FROM t WHERE n > 1 ORDER BY name LIMIT 5",
+        "SELECT * FROM t WHERE n = 1 ORDER BY name LIMIT 5",
         "SELECT * FROM t WHERE name = 'x'",
         "SELECT * FROM t WHERE n = 1 AND name LIKE '%x%'",
         "SELECT name || name FROM t WHERE n = 1",

@@ -21,7 +21,6 @@ def node(tmp_path_factory):
         client.create_ledger("books")
         for each in ('CREATE TABLE "day-book"', "CREATE TABLE Notes"):
             client.ledger("books").query(each)
-        client.ledger("books").put("Notes", "a", {})
     for each in (
         "CREATE TABLE accounts (id int PRIMARY KEY)",
         "CREATE TABLE payments (id int PRIMARY KEY, account int REFERENCES accounts)",
@@ -69,10 +68,11 @@ def test_an_error_suggests_a_table_that_the_statement_does_not_name(node, accept
     assert b"payments" in compared(node, {"statement": statement, **dialect}, accept=accept)[1]
 
 
-def test_the_types_of_an_answer_depend_on_all_tables_of_the_client(node):
-    body = {"statement": "SELECT DATE_TRUNC('month', DATE '2020-01-02') AS v FROM Notes"}
-    assert b'"types"' in compared(node, body)[1]
+def test_a_statement_gets_a_declared_table_if_the_client_has_one(node):
+    """Only then is the answer searched for types."""
+    body = {"statement": "SELECT * FROM notes"}
+    assert compared(node, body)[0] == ["Notes", "accounts"]
     token = node.token("ann", "reader", ledger="books", table="Notes")
-    assert b'"types"' not in compared(node, body, token=token)[1]
+    assert compared(node, body, token=token)[0] == ["Notes"]
     token = node.token("ann", "reader", ledger="books", table="payments")
-    assert b'"types"' in compared(node, body, token=token)[1]
+    assert compared(node, body, token=token)[0] == ["Notes", "payments"]
