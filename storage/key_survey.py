@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from itertools import islice
 
-from stele.query.values.key_ranges import KeyShapes, signed_length
+from stele.query.values.key_ranges import KeyShapes, Marks, marks_in, signed_length
 from stele.rules.declaration import PRECISION_MAX
 from stele.rules.index_layout import Document
 from storage import limits
@@ -24,26 +24,26 @@ _PLAIN = Document(b"{}")
 class KeySurvey:
     """Writes note each new key. `after` is the key up to which stored keys were noted; None once all were."""
 
-    __slots__ = ("_has_escapes", "_integers", "_texts", "after")
+    __slots__ = ("_integers", "_marks", "_texts", "after")
 
     def __init__(self, after: str | None = "", shapes: KeyShapes | None = None) -> None:
         self.after = after
         self._integers = {} if shapes is None else dict(shapes.integers)
-        self._has_escapes = shapes is not None and shapes.has_escapes
+        self._marks = Marks(0) if shapes is None else shapes.marks
         self._texts = Survey(1)
         if shapes is not None:
             self._texts.contents = (shapes.contents,)
 
     @property
     def shapes(self) -> KeyShapes:
-        return KeyShapes(dict(self._integers), self._texts.contents[0], self._has_escapes)
+        return KeyShapes(dict(self._integers), self._texts.contents[0], self._marks)
 
     def note(self, key: str) -> None:
         if _is_integer(key):
             first, last = self._integers.get(length := signed_length(key), (key, key))
             self._integers[length] = min(first, key), max(last, key)
-        elif "%" in key:
-            self._has_escapes = True
+        if not key.isalnum() and ("%" in key or Marks.SKIPPED not in self._marks):
+            self._marks |= marks_in(key)
         # Once a key that begins with a digit is known, only a time can change the order.
         if "0" <= key < ":" and (key[4:5] in ("-", "T") or not self._texts.contents[0].has_digit_texts):
             self._texts.note(_PLAIN, [("key",)], [key])

@@ -39,6 +39,10 @@ KINDS = {
     "large": Kind("id DECIMAL(19, 0) PRIMARY KEY", [0, 2**53 + 1, 2**53 + 2, -(2**63), 2**63 - 1, *_SPARSE]),
     "words": Kind("id STRING PRIMARY KEY", _WORDS),
     "escapes": Kind("id STRING PRIMARY KEY", [*_WORDS, "a/b", "a%", "", ".", "a\tb"]),
+    "slashes": Kind(
+        "id STRING PRIMARY KEY", ["a", "a/", "a/1", "a/2", "a0", "a b", "a%", "a%2F", "a!", "b/%"]
+    ),
+    "paths": Kind("id STRING PRIMARY KEY", ["a", "a/b", "a.b", "a-", "a0", "b"]),
     "times": Kind("id STRING PRIMARY KEY", [*_TIMES, "a"]),
     "zones": Kind("id STRING PRIMARY KEY", [*_TIMES, "2026-01-03T01:00:00+14:00", "2026-01-02", "2026T"]),
 }
@@ -52,7 +56,19 @@ def statement(dice, kind, *, is_postgres, as_of=""):
     """A query of the table `t`."""
 
     def bound():
-        odd = ["NULL", "2.5", "-0.5", "1e30", "-1e40", "'7'", "'b'", "''", "'2026-01-03T00:00Z'"]
+        odd = [
+            "NULL",
+            "2.5",
+            "-0.5",
+            "1e30",
+            "-1e40",
+            "'7'",
+            "'b'",
+            "'a-'",
+            "'a/'",
+            "''",
+            "'2026-01-03T00:00Z'",
+        ]
         return dice.choice(odd) if dice.random() < 0.2 else _literal(dice.choice(kind.values))
 
     key = "id" if is_postgres or dice.random() < 0.8 else "k"
@@ -62,7 +78,7 @@ def statement(dice, kind, *, is_postgres, as_of=""):
         *(f"{key} {each} {bound()}" for each in ("<", "<=", ">", ">=")),
         f"{key} BETWEEN {bound()} AND {bound()}",
         f"({key} < {bound()} OR {key} = {bound()})",
-        f"{key} LIKE 'a%'",
+        f"{key} LIKE '{dice.choice(['a', 'a/'])}%'",
         "n > 0",
         f"note = {note}",
         *([] if is_postgres else [f"free = {note}", "free > 5"]),

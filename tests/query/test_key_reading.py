@@ -12,6 +12,7 @@ from node.query.messages import Postgres
 from stele.format.canonical import canonicalize
 from stele.query.plan import key_reading, sources
 from stele.query.syntax.declarations import parse_declaration
+from stele.rules.keys import derived_key
 from storage import limits as storage_limits
 from storage.commands import encode_group
 from storage.learned import save_learned
@@ -113,6 +114,19 @@ def test_the_cost_does_not_follow_the_table(driver, postgres):
             found = run(driver, text, postgres=postgres)
         assert found.answer == scanning(driver, text, postgres=postgres).answer
         assert (0 < found.documents < 40, reads.rows < 150) == (True, True), text
+
+
+@pytest.mark.parametrize("form", ["INV/2026/{:04}", "{:08x}-0000", "2026-01-01T00:00:00.{:06}Z", "{:04}%"])
+def test_text_keys_are_read_in_both_directions(driver, form):
+    declare(driver, "id STRING PRIMARY KEY")
+    values = [form.format(n) for n in range(1, 300)]
+    committed(write(driver, *[(derived_key([each]), {"id": each}) for each in values]))
+    for clause, wanted in (
+        ("id > ? ORDER BY id", values[101:104]),
+        ("id < ? ORDER BY id DESC", values[99:96:-1]),
+    ):
+        found = run(driver, f"SELECT VALUE id FROM t WHERE {clause} LIMIT 3", values[100])  # noqa: S608
+        assert (found.answer[0], found.documents < 30) == ([*map(canonicalize, wanted)], True)
 
 
 def test_a_read_in_order_gives_up_when_the_rows_are_far_apart(driver):

@@ -29,6 +29,7 @@ from stele.query.values.key_ranges import (
     backwards,
     in_text_order,
     integer_ranges,
+    key_bound,
 )
 from stele.query.values.order import NUMBER, TEXT
 from stele.query.values.ranges import Bound, Span
@@ -169,13 +170,17 @@ class KeyReading:
         shapes = keys.shapes(is_needed=is_ordered)
         if self.key is not None and self.key.type != "STRING":
             return self._integers(shapes, row, is_ordered=is_ordered)
-        if shapes is None or (shapes.has_escapes and self.key is not None):
+        if shapes is None:
             return None
         contents = shapes.contents if self.sorts_times else Contents()
         low, high = self._span(IndexField("", lambda _: contents), TEXT, row)
         if is_ordered and contents.misplaces_times:
             return None
-        wanted = KeyRange(_key(low), _key(high, "\U0010ffff"))
+        first, last = _text(low), _text(high, "\U0010ffff")
+        bounds = [each if self.key is None else key_bound(each, shapes.marks) for each in (first, last)]
+        if bounds[0] is None or bounds[1] is None:
+            return None
+        wanted = KeyRange(bounds[0], bounds[1])
         return [] if low >= high else [wanted] if is_ordered or wanted != KeyRange() else None
 
     def _integers(self, shapes: KeyShapes | None, row: Row, *, is_ordered: bool) -> list[KeyRange] | None:
@@ -229,7 +234,7 @@ def _first_integer(bound: Bound, default: int) -> int:
     return int(floor(number) + 1 if len(bound) > 2 else ceil(number))
 
 
-def _key(bound: Bound, after_cut: str = "") -> str:
+def _text(bound: Bound, after_cut: str = "") -> str:
     """The text of a bound, cut to the length of a key; empty if there is none."""
     text: str = bound[1] if len(bound) > 1 else ""
     return (

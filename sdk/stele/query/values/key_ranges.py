@@ -6,13 +6,28 @@ their texts do, so each such group is one range of keys, from which keys of othe
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
+from enum import Flag
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.query.values.indexed import Contents
+
+_has_skipped = re.compile("[&-.]").search
+_has_other_escape = re.compile("%(?!25|2F)").search
+
+
+class Marks(Flag):
+    """The characters that can make keys sort differently from the texts that they stand for."""
+
+    SLASH = 1
+    """It is escaped as %2F, and so moves before the SKIPPED characters, which lie between % and itself."""
+    SKIPPED = 2
+    OTHER_ESCAPE = 4
+    """Any escape but those of a slash and a percent sign."""
 
 
 class KeyRange(Struct, frozen=True, array_like=True):
@@ -36,12 +51,30 @@ class KeyShapes(Struct, frozen=True, array_like=True):
 
     `integers` has the first and last key of each length among the integers, in the order of texts. Negative
     integers have negative lengths. `contents` says whether keys look like times, which PartiQL sorts by
-    instant. With `has_escapes`, keys may sort differently from the texts that they stand for.
+    instant. `marks` are those of all keys, as `marks_in` gives them.
     """
 
     integers: dict[int, tuple[str, str]]
     contents: Contents
-    has_escapes: bool
+    marks: Marks
+
+
+def marks_in(key: str) -> Marks:
+    found = Marks.SKIPPED if _has_skipped(key) else Marks(0)
+    if "%" in key:
+        found |= Marks.SLASH if "%2F" in key else Marks(0)
+        found |= Marks.OTHER_ESCAPE if _has_other_escape(key) else Marks(0)
+    return found
+
+
+def key_bound(text: str, marks: Marks) -> str | None:
+    """The key that divides a table's keys as `text` divides their texts; None if their orders differ."""
+    if Marks.OTHER_ESCAPE in marks or (
+        Marks.SLASH in marks and (Marks.SKIPPED in marks or _has_skipped(text))
+    ):
+        return None
+    text = text.replace("%", "%25")
+    return text.replace("/", "%2F") if Marks.SLASH in marks else text
 
 
 def signed_length(key: str) -> int:
