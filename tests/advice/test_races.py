@@ -6,12 +6,14 @@ import itertools
 import json
 import random
 from contextlib import asynccontextmanager, contextmanager
+from contextvars import Context
 from unittest.mock import patch
 
 import pytest
 
 from node import app
 from node.ledger.committer import Committer, CommitUnknown, Overloaded
+from node.ledger.turns import LONG_TURN_S_MAX
 from node.problems import Problem
 from node.service.declaring import Declaring
 from node.service.uploads import Uploads
@@ -216,6 +218,27 @@ def test_a_transaction_is_tried_again_when_the_others_pause(books, rival):
         books.transact(increment)
     books.transact(increment)
     assert written(books) == [{"n": 0}, {"n": 10}, {"n": 11}]
+
+
+def test_slow_work_is_moved_out_of_a_transaction(node, books, rival):
+    books.put("t", "a", {"n": 0})
+
+    def slow_work():
+        node.advance(LONG_TURN_S_MAX + 1)
+        Context().run(rival.update, "t", "a", add={"n": 10})
+        return 1
+
+    def add(transaction, amount):
+        transaction.put("t", "a", {"n": transaction.get("t", "a").data["n"] + amount()})
+
+    with (
+        patch("stele.client.documents.reruns.Reruns.next_wait_s", side_effect=[0, 0, None]),
+        pytest.raises(ConditionFailed, match="move slow work out of the transaction"),
+    ):
+        books.transact(lambda transaction: add(transaction, slow_work))
+    amount = slow_work()
+    books.transact(lambda transaction: add(transaction, lambda: amount))
+    assert [each["n"] for each in written(books)] == [0, 10, 20, 30, 40, 41]
 
 
 async def test_a_postgres_transaction_that_has_ended_is_run_again(node, sql, books):

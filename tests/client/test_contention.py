@@ -1,6 +1,7 @@
 """Interactive transactions take turns on contended documents, in few requests."""
 
 import asyncio
+from unittest.mock import patch
 
 import pytest
 
@@ -20,8 +21,10 @@ def node(tmp_path_factory):
 
 @pytest.fixture
 async def books(node, monkeypatch):
-    for name in ("TURN_S_MAX", "TURN_WAIT_S_MAX", "CONTENDED_S"):
+    for name in ("TURN_S_MAX", "SHARED_WAIT_S_MAX", "CONTENDED_S"):
         monkeypatch.setattr(turns, name, 30.0)  # No test depends on the speed of the machine.
+    monkeypatch.setattr(turns, "LONG_TURN_S_MAX", 60.0)
+    monkeypatch.setattr(turns, "LONG_TURN_PAUSE_S", 0.0)
     async with Client(node.url) as client:
         ledger = client.ledger(node.ledger(f"books{len(await client.ledgers())}", "t"))
         await ledger.create_index("t", "by_name", ["name"])
@@ -133,6 +136,25 @@ async def test_a_stalled_client_loses_its_turn_and_no_write(books, monkeypatch):
     other_is_done.set()
     await stalled
     assert await count(books, "a") == 2
+
+
+async def test_the_rerun_of_a_slow_function_keeps_its_turn(node, books):
+    await contend(books, by_key, "a")
+    runs, others = [], []
+
+    async def slow(transaction):
+        runs.append(await by_key(transaction, "a"))
+        others.append(asyncio.create_task(elsewhere(books.update("t", "a", add={"n": 10}))))
+        node.advance(1)
+        if len(runs) == 1:
+            await others[0]
+        else:
+            await asyncio.to_thread(node.until_handling, 1)
+
+    with patch.object(turns, "TURN_S_MAX", 0.5):
+        await books.transact(slow)
+    await asyncio.gather(*others)
+    assert (len(runs), await count(books, "a")) == (2, 21)
 
 
 async def test_a_snapshot_never_advances_past_a_change_of_what_was_read(books):

@@ -294,20 +294,20 @@ READS = {
 }
 
 
+@pytest.mark.parametrize("name", OUTSIDE)
 @pytest.mark.parametrize("read", READS)
-def test_no_rerun_after_a_conflict_with_an_own_write(blocking_books, read):
+def test_no_rerun_after_a_conflict_with_an_own_write(blocking_books, read, name):
     def pay(tx):
         runs.append(READS[read](tx))
         OUTSIDE[name](blocking_books)
         credit(tx)
 
-    for count, name in enumerate(OUTSIDE, 1):
-        runs = []
-        with pytest.raises(OwnWriteConflict) as raised:
-            blocking_books.transact(pay)
-        assert raised.value.may_have_happened
-        assert len(runs) == (2 if read == "all" or name == "returning" else 1)
-        assert [each.data["n"] for each in blocking_books.scan("t")] == [1000 - 10 * count, 0]
+    runs = []
+    with pytest.raises(OwnWriteConflict) as raised:
+        blocking_books.transact(pay)
+    assert raised.value.may_have_happened
+    assert len(runs) == (2 if read == "all" or name == "returning" else 1)
+    assert [each.data["n"] for each in blocking_books.scan("t")] == [990, 0]
 
 
 @pytest.mark.parametrize(

@@ -7,8 +7,11 @@ import socket
 import struct
 import time
 from collections.abc import Iterator
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from botocore.exceptions import ClientError
@@ -18,10 +21,12 @@ from node import limits
 from node.access.node_requests import NodeRequests
 from node.api.edge.route import FORWARDED, FORWARDED_KEY
 from node.ledger import sessions as ledger_sessions
+from node.ledger import turns
 from node.qldb import commands, reads
 from node.qldb import sessions as qldb_sessions
 from node.qldb.session_api import SessionCommands
 from node.qldb.sessions import DriverSessions, Open, Session
+from node.qldb.statements import QLDB_TURN_WAIT_S_MAX
 from node.query import qldb_blocks
 from stele.format.api_token import key_id_of
 from stele.format.times import format_time
@@ -35,6 +40,7 @@ from tests.node.qldb.driver import Driver, client
 from tests.node.served import ServedNode
 from tests.qldb.samples import CASES
 from tests.vectors import load
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -145,6 +151,35 @@ def test_a_conflict_makes_the_driver_begin_again(node: ServedNode, driver: Drive
         two.commit()
     assert failure(error) == ("OccConflictException", 400)
     assert other.run("SELECT VALUE n FROM Counters") == [1]  # The session goes on.
+
+
+def test_a_driver_that_disconnects_leaves_the_queue(
+    node: ServedNode, driver: Driver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("TURN_S_MAX", "CONTENDED_S"):
+        monkeypatch.setattr(turns, name, 300.0)
+    driver.run("CREATE TABLE Busy")
+    driver.run("INSERT INTO Busy {'n': 0}")
+    update, other = "UPDATE Busy SET n = n + 1", Driver(node.url, "cars")
+    overtaken = driver.begin()
+    overtaken.execute(update)
+    other.run(update)
+    with pytest.raises(ClientError, match="OccConflictException"):
+        overtaken.commit()
+    holder = driver.begin()
+    holder.execute(update)
+
+    asked = {"TransactionId": other.begin().id, "Statement": update}
+    body = json.dumps({"SessionToken": other.token, "ExecuteStatement": asked})
+    headers = {"X-Amz-Target": "QLDBSession.SendCommand", "Content-Type": "application/x-amz-json-1.0"}
+    with patch.object(turns.Turns, "take", autospec=True, side_effect=turns.Turns.take) as take:
+        with closing(HTTPConnection("127.0.0.1", node.port)) as connection:
+            connection.request("POST", "/", body, headers)
+            eventually(lambda: take.called, "the second driver queues")
+        node.until_idle()
+    assert take.call_args.args[1].waited_s < QLDB_TURN_WAIT_S_MAX / 2
+    assert take.call_args.args[3] == QLDB_TURN_WAIT_S_MAX
+    holder.commit()
 
 
 def test_what_was_read_must_still_hold_even_if_nothing_is_written(node: ServedNode, driver: Driver) -> None:

@@ -57,8 +57,8 @@ class Reruns:
         if isinstance(error, ConditionFailed):
             error.args = (
                 f"other writes conflicted with each of {self._count} attempts: {error}. The transaction was "
-                "not committed. Unless those writes come from this call itself, try again when the others "
-                "pause, or with a longer timeout",
+                "not committed. Unless those writes come from this call itself, move slow work out of the "
+                "transaction, or try again when the others pause",
             )
         raise error
 

@@ -11,7 +11,7 @@ import {
   isPlainObject,
   tablePath,
 } from "./encoding.js";
-import { Conflict, hasCode, invalid, SteleError, VersionMismatch } from "./errors.js";
+import { ConditionFailed, Conflict, hasCode, invalid, SteleError, VersionMismatch } from "./errors.js";
 import { notify } from "./notices.js";
 import type { KeyRange, PutOptions, Update, WriteOptions } from "./options.js";
 import { OutsideWrites } from "./outside-writes.js";
@@ -263,5 +263,7 @@ function notCommitted(error: unknown, runs: number): unknown {
   error.message +=
     `. This call did not commit the transaction (runs of its function: ${runs}). ` +
     "If the function writes with the ledger instead of `tx`, each run has made those writes";
+  if (error instanceof ConditionFailed)
+    error.message += ". Otherwise move slow work out of the transaction, or try again when the others pause";
   return error;
 }
