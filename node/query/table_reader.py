@@ -48,7 +48,7 @@ from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Layout, keys_in
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
-QUERY_FIRST_PAGE_ROWS = 16
+QUERY_FIRST_PAGE_ROWS = 32
 """Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
 
 QUERY_PAGES_AT_ONCE = 64
@@ -118,7 +118,7 @@ class Pager:
         if (
             first.rows != QUERY_FIRST_PAGE_ROWS
         ):  # The expected rows may need only one more, to rule out a tie.
-            first = replace(first, rows=QUERY_FIRST_PAGE_ROWS // 4)
+            first = replace(first, rows=min(first.rows, 4))
         following = self._following(first, page, rows_requested)
         while (wanted := following) is not None:
             (page,) = self._read_pages([wanted])

@@ -326,7 +326,9 @@ class Statements:
             with reads.tables(ask.statement) as tables:
                 return await self.evaluate(reads, tables, _in_one_page(ask), _all_tables(reads))
 
-        found = await self.writer.read_in_turn(transaction, sender.principal, read)
+        found = await self.writer.read_in_turn(
+            transaction, sender.principal, read, unless_gone=sender.unless_gone
+        )
         await sender.check()
         check_permissions(sender.principal, transaction)
         if ask.postgres is not None:

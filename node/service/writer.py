@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, nullcontext
+from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from typing import Literal, Protocol, TypeVar
 
@@ -429,7 +429,7 @@ class Writer:
         read: Callable[[], Awaitable[T]],
         *,
         wait_s_max: float = TURN_WAIT_S_MAX,
-        unless_gone: Callable[[], AbstractAsyncContextManager[None]] = nullcontext,
+        unless_gone: Callable[[], AbstractAsyncContextManager[None]],
     ) -> T:
         """Run a transaction's read, and queue for any contended document or range that it reads.
 

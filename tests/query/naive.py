@@ -64,6 +64,7 @@ class _NaiveSources(SourcePlanner):
         is_fixed: bool = False,
         needs=None,
         first=None,
+        ends=None,
     ) -> tuple[Found, Scope]:
         return Found(self._rows(node, scope), frozenset()), bound(node, scope)
 

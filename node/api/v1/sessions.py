@@ -192,7 +192,9 @@ class OpenTransactions:
             return transaction.get(table, key)
 
         may_wait = transaction.waiter is not None and bool(self.sessions.turns)
-        found = await self.writer.read_in_turn(transaction, call.principal, read)
+        found = await self.writer.read_in_turn(
+            transaction, call.principal, read, unless_gone=self.sender(call).unless_gone
+        )
         if may_wait:
             await self.gate.check(call)
         if found is None and transaction.is_key_taken(table, key):

@@ -394,7 +394,7 @@ class SourcePlanner:
             _Shortcuts(
                 by_key,
                 self._required_text(table, terms, wishes) if scope.width == 1 else None,
-                needs.limit if access.index and (access.is_ordered or not wishes.order) else None,
+                _expected(access, wishes),
             ),
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
@@ -703,6 +703,13 @@ class SourcePlanner:
             return None
         is_apart = max(uses_left.possible) < width <= min(uses_right.possible)
         return (of_left, of_right) if is_apart and max(uses_right.possible) < end else None
+
+
+def _expected(access: Access, wishes: Wishes) -> Callable[[Row], int | None] | None:
+    """How many documents of an index probably suffice: those of LIMIT, or one for MIN and MAX."""
+    if access.index is None or (wishes.order and not access.is_ordered):
+        return None
+    return (lambda row: 1) if wishes.order and wishes.order[0].is_implied else wishes.needs.limit
 
 
 def _first_rows(
