@@ -115,9 +115,8 @@ class Pager:
 
     def _later_pages(self, first: _Paged, page: Page) -> Iterator[tuple[_Paged, Page]]:
         rows_requested = first.rows
-        if (
-            first.rows != QUERY_FIRST_PAGE_ROWS
-        ):  # The expected rows may need only one more, to rule out a tie.
+        # The expected rows may need only one more, to rule out a tie.
+        if first.rows != QUERY_FIRST_PAGE_ROWS:
             first = replace(first, rows=min(first.rows, 4))
         following = self._following(first, page, rows_requested)
         while (wanted := following) is not None:
