@@ -8,8 +8,8 @@ The row has these results:
 
 - the survey of each index. Without it, the node reads the table in the background, and a sorted query may
   have to finish that scan;
-- the survey of each table's keys. Without it, the node reads them in the background if the table has a
-  primary key, and a query in key order may have to finish that scan;
+- the survey of each table's keys. Without it, the node reads them in the background, and a query in key
+  order may have to finish that scan;
 - the oldest erasure that is still in the files. Without it, the start reads all erasures;
 - the oldest erasure whose attachments may remain. Without it, the node reads all erasures in the background;
 - the oldest block not yet searched for expired idempotency keys. Without it, the node reads the old blocks in

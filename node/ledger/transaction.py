@@ -260,12 +260,9 @@ class Transaction:
     def between(
         self, table: str, wanted: KeyRange, after: str, limit: int, size_bytes_max: int
     ) -> Sifted[Content]:
-        """Read a page of a range of keys, as `View.between`, with the transaction's own writes.
-
-        The whole table enters the read set, because a new integer in the range may have any key.
-        """
-        self.remember_keys(table)
+        """Read a page of a range of keys, as `View.between`, with the transaction's own writes."""
         found, end, skipped = self._view.between(table, wanted, after, limit, size_bytes_max)
+        self.remember_between(table, wanted.low, wanted.high if wanted.descending or end is None else end)
         written, precedes = self._writes.get(table, {}), gt if wanted.descending else lt
         found = [each for each in found if each[0] not in written]
         found += [
@@ -282,11 +279,14 @@ class Transaction:
 
     def with_keys(self, table: str, survey: KeySurvey) -> KeySurvey:
         """Copy a finished survey of a table's keys, and add the keys that this transaction writes."""
-        self.remember_keys(table)  # The survey may show that there is nothing to read.
         found = KeySurvey(None, survey.shapes)
         for key in self._writes.get(table, {}):
             found.note(key)
         return found
+
+    def remember_between(self, table: str, low: str, high: str) -> None:
+        """Add the keys from `low` to `high` to the read set. An empty text is no bound."""
+        self._reads.add_range(table, low.encode(), high.encode() + b"\0" if high else b"")
 
     def remember_found(self, table: str, key: str) -> None:
         """Add a key found through an index to the read set, as if it had been read by key.

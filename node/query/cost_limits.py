@@ -8,7 +8,7 @@ from decimal import Decimal
 
 from node.query.codec import CodecName
 from node.query.pages import Page
-from node.query.table_reader import QUERY_FIRST_PAGE_ROWS
+from node.query.table_reader import INDEX_FIRST_PAGE_ROWS
 from stele.query.plan.explain import Reading
 from stele.query.plan.statement import Plan
 from stele.query.postgres.tokens import tokenize
@@ -27,7 +27,7 @@ It exceeds TREE_NODES_MAX because that dialect expands `*` and makes each column
 """
 
 PAGES_MAX = 6
-DOCUMENTS_MAX = QUERY_FIRST_PAGE_ROWS
+DOCUMENTS_MAX = INDEX_FIRST_PAGE_ROWS
 """A second page of an index must wait for its turn, and the node would then begin the statement again."""
 
 DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 512, "ion": 64}

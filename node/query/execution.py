@@ -249,8 +249,7 @@ def execute(
         read_ahead,
         prefers_speed=prefers_speed,
         is_cosigned=ask.is_cosigned,
-        # MissedFieldCheck must see all documents if a path has a dot.
-        tests_bytes=prefers_speed and not any("." in ".".join(each) for each in paths),
+        warns_by_pages=any("." in ".".join(each) for each in paths),  # See MissedFieldCheck.
         warn_of_erasure=context.warn,
     )
     if planned.past_tables or ask.as_of_us is not None:

@@ -68,6 +68,14 @@ class Between(_Read, frozen=True):
 
     keys: KeyRange
     after: str = ""
+    is_scan: bool = False
+    """Whether its documents count towards the limit of a scan that lacks an index."""
+
+
+class WatchKeys(_Request, frozen=True):
+    """Adds ranges of document keys to the transaction's read set."""
+
+    ranges: tuple[KeyRange, ...]
 
 
 class SurveyKeys(_Request, frozen=True):
@@ -193,6 +201,7 @@ Wanted = (
     | HasTarget
     | SurveyIndex
     | SurveyKeys
+    | WatchKeys
     | WatchRanges
     | HoldIndex
     | WeighRanges

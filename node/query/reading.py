@@ -12,6 +12,7 @@ from node import limits
 from node.query.changes import read_changes
 from node.query.codec import Codec, JsonCodec
 from node.query.pages import (
+    Between,
     ByIndex,
     ByKey,
     CountEntries,
@@ -29,7 +30,7 @@ from node.query.pages import (
 from node.query.pages import Page as Page
 from node.query.pages import ReadPages as ReadPages
 from node.query.pages import Wanted as Wanted
-from node.query.table_reader import Link, TableReader, is_key
+from node.query.table_reader import INDEX_FIRST_PAGE_ROWS, Link, TableReader, is_key
 from stele.format import index_keys
 from stele.query.errors import QueryError
 from stele.query.execute.run import Table as Documents
@@ -87,7 +88,7 @@ class Tables(dict[str | Past, Documents]):
         *,
         prefers_speed: bool = False,
         is_cosigned: bool = False,
-        tests_bytes: bool = False,
+        warns_by_pages: bool = False,
         warn_of_erasure: Callable[[str], None] = lambda warning: None,
     ) -> None:
         """Make the tables in `found` readable for one statement.
@@ -96,7 +97,7 @@ class Tables(dict[str | Past, Documents]):
         `scanned_max` documents of such a table calls `warn`, or raises IndexMissing if `warn` is None.
         `prefers_speed` allows reading extra documents to save time. If `is_cosigned`, LIMIT and ranges of
         primary keys skip nothing, so that replicas of all releases sign the same warnings. With
-        `tests_bytes`, the node may skip documents whose bytes cannot match a filter.
+        `warns_by_pages`, warnings depend on the documents in each page, so pages keep their fixed sizes.
         """
         super().__init__()
         self._ask = read_pages
@@ -106,7 +107,7 @@ class Tables(dict[str | Past, Documents]):
         self._warn = warn
         self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
-        self._is_cosigned, self._tests_bytes = is_cosigned, tests_bytes
+        self._is_cosigned, self._keeps_pages = is_cosigned, is_cosigned or warns_by_pages
         self._scanned: Counter[str] = Counter()
         self._taken_keys: dict[str, set[str]] = defaultdict(set)
         self.documents_read: Counter[tuple[str, str | None]] = Counter()
@@ -142,7 +143,7 @@ class Tables(dict[str | Past, Documents]):
     def _read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
         pages = self._ask(wanted)
         for each, page in zip(wanted, pages, strict=False):
-            self._count(each, page.count + page.skipped)
+            self._count(each, page.count + (page.skipped if isinstance(each, Scan) else 0))
             if page.is_key_taken and isinstance(each, ByKey):
                 self._taken_keys[each.table].add(each.key)
         return pages
@@ -187,11 +188,12 @@ class Tables(dict[str | Past, Documents]):
             )
             found.indexes, found.is_large = indexes, schema.documents > KEPT_DOCUMENTS_MAX
             found.count_entries = indexes.count_entries
-            found.expect = reader.expect
             if not self._is_cosigned:
                 found.revisions, found.keys = reader.revisions, reader
-            if self._tests_bytes:
-                found.containing = reader.containing
+            if not self._keeps_pages:
+                reader.expect(INDEX_FIRST_PAGE_ROWS)
+                found.expect = reader.expect
+                found.containing = reader.containing if self._prefers_speed else None
             if self._prefers_speed:
                 found.in_any_order = reader.in_any_order
             if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
@@ -210,6 +212,8 @@ def _reads_all(wanted: Wanted) -> bool:
     """Whether a request belongs to a full scan of a table's current documents, directly or by index."""
     if isinstance(wanted, ByIndex):
         return not (wanted.low or wanted.high or wanted.past)
+    if isinstance(wanted, Between):
+        return wanted.is_scan and not wanted.past
     return isinstance(wanted, Scan) and not (wanted.prefix or wanted.past)
 
 

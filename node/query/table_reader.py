@@ -24,6 +24,7 @@ from node.query.pages import (
     SurveyKeys,
     TimesAscend,
     WalkChanges,
+    WatchKeys,
     WeighRanges,
     history_after,
 )
@@ -48,8 +49,11 @@ from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Layout, keys_in
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
-QUERY_FIRST_PAGE_ROWS = 32
+QUERY_FIRST_PAGE_ROWS = 16
 """Rows of the first page that a query reads; often enough for a LIMIT. Each further page is larger."""
+
+INDEX_FIRST_PAGE_ROWS = 32
+"""Rows of the first page of one range of an index, so that an application's usual page fits."""
 
 QUERY_PAGES_AT_ONCE = 64
 """How many values of `x IN (…)` have their first page of documents requested in one batch."""
@@ -90,20 +94,21 @@ class Pager:
 
     def __init__(self, link: Link) -> None:
         self._read_pages, self._read_ahead = link.read_pages, link.read_ahead
-        self._first_rows = QUERY_FIRST_PAGE_ROWS
+        self._expected_rows = 0
 
     def expect(self, rows: int) -> None:
-        """Size the first page of each range, because about `rows` documents will suffice."""
-        self._first_rows = max(1, min(rows, limits.QUERY_PAGE_ROWS))
+        """Size the first page of a range of keys or of an index, for about `rows` documents."""
+        self._expected_rows = max(1, min(rows, limits.QUERY_PAGE_ROWS))
 
     def pages(self, wanted: Sequence[_Paged]) -> Iterator[tuple[_Paged, Page]]:
         """Read the requested pages in order, each with its request.
 
         The first pages of several requests are fetched together.
         """
+        is_one_range = len(wanted) == 1 and isinstance(wanted[0], ByIndex | Between)
+        rows = (is_one_range and self._expected_rows) or QUERY_FIRST_PAGE_ROWS
         begin, at_once = 0, 1
         while begin < len(wanted):
-            rows = self._first_rows if len(wanted) == 1 else QUERY_FIRST_PAGE_ROWS
             parts = [replace(each, rows=rows) for each in wanted[begin : begin + at_once]]
             pages = self._read_pages(parts)
             for part, page in zip(parts, pages, strict=False):
@@ -177,10 +182,21 @@ class TableReader(Pager):
             if page.after is None or not is_needed:
                 return page.shapes
 
-    def between(self, wanted: KeyRange, spend: Callable[[int], None]) -> Iterator[_Pair]:
-        for request, page in self.pages([Between(self._wanted.table, wanted, past=self._wanted.past)]):
-            spend(page.count + page.skipped)
+    def between(self, wanted: KeyRange, spend: Callable[[int], None] | None) -> Iterator[_Pair]:
+        first = Between(self._wanted.table, wanted, is_scan=spend is None, past=self._wanted.past)
+        for request, page in self.pages([first]):
+            if spend is not None:
+                spend(page.count + page.skipped)
             yield from self._decoded(request, page)
+
+    def watch(self, wanted: Sequence[Range]) -> None:
+        if self._wanted.past is None:
+            found = filter(None, map(keys_of, wanted))
+            # No key lies between a bound that is longer than a key and its start.
+            watched = tuple(
+                [KeyRange(each.low, (each.high or "")[:DOCUMENT_KEY_SIZE_BYTES_MAX]) for each in found]
+            )
+            self._read_pages([WatchKeys(self._wanted.table, watched)])
 
     def has_field(self, name: Name, is_in: Callable[[Value], bool]) -> bool:
         return any(is_in(each) for _, each in self._documents([replace(self._wanted, field=name.text)]))

@@ -39,6 +39,7 @@ from node.query.pages import (
     Total,
     WalkChanges,
     Wanted,
+    WatchKeys,
     WatchRanges,
     WeighRanges,
     history_after,
@@ -222,6 +223,11 @@ class StatementReads:
                 return await self._between(wanted)
             case SurveyKeys():
                 return await self._survey_keys(wanted)
+            case WatchKeys(table, keys):
+                if self.transaction is not None:
+                    for each in keys:
+                        self.transaction.remember_between(table, each.low, each.high)
+                return Page([])
             case HasTarget(table, key):
                 return Page([], has_key=self._has_target(table, key))
             case SurveyIndex():

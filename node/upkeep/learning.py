@@ -17,7 +17,6 @@ from node import limits
 from node.ledger.applied import Idle
 from node.ledger.pacing import RECENT_S, backlog_of
 from node.upkeep.attachment_cleanup import paced
-from stele.rules.keys import key_fields
 from storage.index.definition import Index
 from storage.learned import UNREADABLE, kept_indexes, save_learned
 from storage.ledger_state import LedgerState, TableState
@@ -80,9 +79,7 @@ def _steps_of_index(
 
 
 def _steps_of_keys(store: Store, state: LedgerState, table: TableState) -> Iterator[Callable[[], None]]:
-    """Few queries need the survey of a table without a primary key, so the first of them makes it."""
-    is_wanted = table.active and len(key_fields(table.entry.declaration)) == 1
-    while is_wanted and table.key_survey.after is not None and not state.deleted:
+    while table.active and table.key_survey.after is not None and not state.deleted:
         yield partial(table.key_survey.advance, store.engine, table.current_prefix)
 
 

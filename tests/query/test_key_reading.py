@@ -16,6 +16,7 @@ from stele.rules.keys import derived_key
 from storage import limits as storage_limits
 from storage.commands import encode_group
 from storage.learned import save_learned
+from storage.outcomes import Refused
 from storage.store import Store
 from tests.query import keyed
 from tests.query.stored import declare, erase, run, write
@@ -155,6 +156,54 @@ def test_a_transaction_that_has_read_the_newest_conflicts_with_a_new_row(driver,
     assert refused(driver.one(command)).reason == "condition-failed"
 
 
+@pytest.mark.parametrize(
+    ("text", "conflicting"),
+    [
+        ("SELECT * FROM t BY k WHERE k LIKE 'a%' ORDER BY k DESC LIMIT 1", ["a1", "a99"]),
+        ("SELECT MAX(k) FROM t BY k WHERE k LIKE 'a%'", ["a1", "a99"]),
+        ("SELECT * FROM t WHERE id > 'a1' LIMIT 1", ["a1"]),
+        ("SELECT * FROM t WHERE id > 'a.' AND id < 'a0'", ["a/", "a1", "a99", "z"]),
+        ("SELECT * FROM t ORDER BY id DESC LIMIT 1", ["a/", "a1", "a99", "z"]),
+    ],
+)
+def test_a_transaction_conflicts_with_no_more_than_a_scan(driver, text, conflicting):
+    declare(driver, "id STRING PRIMARY KEY")
+    committed(write(driver, *[(f"a{n}", {"id": f"a{n}"}) for n in range(10, 90)]))
+    found = []
+    for value in ("a/", "a1", "a99", "z")["BY k" in text :]:
+        transaction = Transaction(driver.store.view(LEDGER))
+        run(driver, text, transaction=transaction)
+        committed(write(driver, (key := derived_key([value]), {"id": value})))
+        conditions, seq = transaction.reads.conditions(), transaction.read_seq
+        outcome = driver.one(driver.transact(driver.put("u", "x", {}), conditions=conditions, read_seq=seq))
+        found += [value] * isinstance(outcome, Refused)
+        committed(write(driver, (key, None)))
+    assert found == conflicting
+
+
+def test_a_range_of_document_keys_does_not_wait_for_the_survey(driver):
+    fill(driver, range(3_000))
+    driver.reopen()
+    assert run(driver, "SELECT * FROM t BY k WHERE k LIKE '299%' ORDER BY k DESC LIMIT 1").documents == 11
+    assert driver.store.machine.ledgers[LEDGER].tables["t"].key_survey.after is not None
+
+
+def test_a_wide_range_counts_as_a_scan(driver):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(300))
+    given = "SELECT * FROM t WHERE id > ? AND n = 3"
+    assert run(driver, given, 0, scanned_max=100, refuses_scans=True).answer.kind == "query-too-large"
+    assert run(driver, given, 250, scanned_max=100, refuses_scans=True).answer[0]
+
+
+@pytest.mark.parametrize(("columns", "options"), [("*", {"is_cosigned": True}), ("t.a.b", {})])
+def test_pages_keep_their_sizes_where_warnings_depend_on_them(driver, columns, options):
+    committed(driver.one(driver.create_index("t", "by_n", "n")))
+    fill(driver, range(300))
+    for where in ("", "WHERE n = 1"):
+        assert run(driver, f"SELECT {columns} FROM t {where} LIMIT 1", **options).documents == 16  # noqa: S608
+
+
 def test_a_restart_keeps_the_survey_and_adds_the_later_keys(driver):
     declare(driver, "id INT PRIMARY KEY", "n INT")
     fill(driver, range(2_000))
@@ -203,3 +252,26 @@ def test_a_limit_sizes_the_first_page_of_an_index(driver):
     committed(write(driver, *[(f"k{n}", {"tenant": "a", "at": n}) for n in range(200)]))
     found = run(driver, "SELECT * FROM t AS t WHERE t.tenant = 'a' ORDER BY t.\"at\" DESC LIMIT 20")
     assert len(found.answer[0]) == found.documents == 20
+
+
+def test_a_range_read_before_the_survey_ends_conflicts_with_a_new_row(driver):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(0, 6_000, 2))
+    driver.reopen()
+    transaction = Transaction(driver.store.view(LEDGER))
+    run(driver, "SELECT id FROM t WHERE id BETWEEN 10 AND 20", transaction=transaction)
+    assert driver.store.machine.ledgers[LEDGER].tables["t"].key_survey.after is not None
+    fill(driver, [15])
+    conditions = transaction.reads.conditions()
+    command = driver.transact(driver.put("u", "x", {}), conditions=conditions, read_seq=transaction.read_seq)
+    assert refused(driver.one(command)).reason == "condition-failed"
+
+
+def test_a_restart_adds_the_later_keys_of_an_indexed_table(driver):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    committed(driver.one(driver.create_index("t", "by_n", "n")))
+    fill(driver, range(2_000))
+    save(driver)
+    fill(driver, [10_000])
+    driver.reopen()
+    assert numbers_of(run(driver, NEWEST)) == [10_000, 1_999, 1_998]

@@ -202,3 +202,14 @@ def test_a_number_keeps_the_type_of_its_literal():
     assert found.types == ("int4", "int8", "numeric", None)
     assert found.constants == ("-2147483648", "2147483648", "1.50", "it's")
     assert found.shown == "DELETE FROM t   WHERE a IN (-?, ?, ?, ?::text)"
+
+
+@pytest.mark.system
+def test_a_string_that_continues_on_the_next_line_is_joined(node, client):
+    for each in (
+        "CREATE TABLE t (id int PRIMARY KEY, s text)",
+        "INSERT INTO t VALUES (1, 'a'\n'b') RETURNING s",
+    ):
+        found = seen(node, "shared", each)
+        assert found[0] == 200, found
+        assert found[:2] == seen(node, "own", each)[:2]

@@ -58,8 +58,15 @@ class Keys(Protocol):
         """The summary of the keys. None if it needs a scan of the keys, unless it `is_needed`."""
         ...
 
-    def between(self, wanted: KeyRange, spend: Callable[[int], None]) -> Documents:
-        """Read a range. `spend` gets the number of keys that each page has examined."""
+    def between(self, wanted: KeyRange, spend: Callable[[int], None] | None) -> Documents:
+        """Read a range. `spend` gets the number of keys that each page has examined.
+
+        Without `spend`, the read counts as a scan.
+        """
+        ...
+
+    def watch(self, wanted: Sequence[Range]) -> None:
+        """Add ranges of document keys to the transaction's read set, without reading them."""
         ...
 
 

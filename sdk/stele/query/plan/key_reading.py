@@ -3,6 +3,8 @@
 This serves a primary key of one integer or text, and the descending order of document keys. The plan stays
 that of a scan, with its filter and its sort, and a run only gives it fewer documents. So a run can always
 fall back to the scan: if the keys have another order than their values, or if the wanted rows are far apart.
+
+A transaction gets the read set of that scan, because a new row in a range of values may have any key.
 """
 
 from __future__ import annotations
@@ -18,7 +20,8 @@ from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table, Unbound
-from stele.query.plan.index_reading import IndexedTable, Keys
+from stele.query.plan.access_path import Access
+from stele.query.plan.index_reading import IndexedTable, Keys, key_ranges
 from stele.query.plan.terms import KEY, Term, Terms, spans_of
 from stele.query.syntax.tree import Sort
 from stele.query.values import ranges
@@ -32,7 +35,7 @@ from stele.query.values.key_ranges import (
     key_bound,
 )
 from stele.query.values.order import NUMBER, TEXT
-from stele.query.values.ranges import Bound, Span
+from stele.query.values.ranges import Bound, Range, Span
 from stele.rules.declaration import PRECISION_MAX, Declaration, Field, folded
 from stele.rules.keys import key_fields
 
@@ -74,11 +77,12 @@ class _Run:
 
 @dataclass(frozen=True, eq=False)
 class KeyReading:
-    """Narrows the scan of a table by its primary key `key`, or by its document key if that is None.
+    """Narrows the scan `access` by its primary key `key`, or by its document key if that is None.
 
     `terms` are the conditions on that key, and `sorts` the orders of `Ends` if they are by that key.
     """
 
+    access: Access
     key: Field | None
     terms: Sequence[Term]
     sorts: tuple[Sort, ...]
@@ -87,6 +91,7 @@ class KeyReading:
     @classmethod
     def of(
         cls,
+        access: Access,
         declaration: Declaration | None,
         terms: Terms,
         found: Sequence[Term],
@@ -100,14 +105,14 @@ class KeyReading:
             return None
         sorted_by = terms.field(sorts[0].expression, scope) if sorts else None
         if sorted_by is not None and sorted_by.names == KEY:
-            return cls(None, _ranges_on(KEY, found), sorts, sorts_times=sorts_times)
+            return cls(access, None, _ranges_on(KEY, found), sorts, sorts_times=sorts_times)
         keys = key_fields(declaration)
         if len(keys) != 1 or not _has_order(key := keys[0]) or any(each.path == KEY for each in found):
             return None
         own = _ranges_on((folded(key.name),), found)
         if sorted_by is None or not sorted_by.is_exact or not _names(sorted_by.steps, key):
             sorts = ()
-        return cls(key, own, sorts, sorts_times=sorts_times) if own or sorts else None
+        return cls(access, key, own, sorts, sorts_times=sorts_times) if own or sorts else None
 
     @property
     def text(self) -> str:
@@ -144,7 +149,7 @@ class KeyReading:
             return None
         if run.descending is None:
             wanted = self._ranges(table.keys, row, is_ordered=False)
-            return None if wanted is None else _read(table.keys, wanted, lambda count: None)
+            return None if wanted is None else _scanned(table.keys, wanted)
         left = ORDERED_KEYS_MIN + table.size // ORDERED_KEY_DOCUMENTS
         if not 0 < run.rows <= left or (wanted := self._ranges(table.keys, row, is_ordered=True)) is None:
             raise _GiveUp
@@ -155,6 +160,7 @@ class KeyReading:
                 raise _GiveUp
             left -= count
 
+        table.keys.watch(key_ranges(self.access, row))
         if table.expect is not None:
             table.expect(run.rows + 1)  # One more row rules out a tie.
         return _read(table.keys, backwards(wanted) if run.descending else wanted, spend)
@@ -167,7 +173,8 @@ class KeyReading:
         """The keys to read, in the order of their values or else in that of a scan. None if it must scan."""
         if not is_ordered and (self.key is None or not self.terms):
             return None
-        shapes = keys.shapes(is_needed=is_ordered)
+        # A survey costs less than a scan, but more than a read of some document keys.
+        shapes = keys.shapes(is_needed=is_ordered and self.access.ranges is None)
         if self.key is not None and self.key.type != "STRING":
             return self._integers(shapes, row, is_ordered=is_ordered)
         if shapes is None:
@@ -242,7 +249,12 @@ def _text(bound: Bound, after_cut: str = "") -> str:
     )
 
 
-def _read(keys: Keys, wanted: Sequence[KeyRange], spend: Callable[[int], None]) -> Documents:
+def _scanned(keys: Keys, wanted: Sequence[KeyRange]) -> Documents:
+    yield from _read(keys, wanted, None)
+    keys.watch([Range()])
+
+
+def _read(keys: Keys, wanted: Sequence[KeyRange], spend: Callable[[int], None] | None) -> Documents:
     return chain.from_iterable(keys.between(each, spend) for each in wanted)
 
 

@@ -431,7 +431,9 @@ class SourcePlanner:
             return None
         may_end = not self.dialect.refuses_missing and is_declared(wishes.ends.computed)
         sorts = wishes.ends.sorts if may_end and not access.is_ordered else ()
-        return KeyReading.of(declaration, terms, found, sorts, scope, sorts_times=self.dialect.converts_texts)
+        return KeyReading.of(
+            access, declaration, terms, found, sorts, scope, sorts_times=self.dialect.converts_texts
+        )
 
     def _required_text(self, table: str, terms: Terms, wishes: Wishes) -> Callable[[Row], str | None] | None:
         # LET would be evaluated for the skipped documents, and wrong types would fail.
