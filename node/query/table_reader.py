@@ -185,9 +185,9 @@ class TableReader(Pager):
     def between(self, wanted: KeyRange, spend: Callable[[int], None] | None) -> Iterator[_Pair]:
         first = Between(self._wanted.table, wanted, is_scan=spend is None, past=self._wanted.past)
         for request, page in self.pages([first]):
+            yield from self._decoded(request, page)
             if spend is not None:
                 spend(page.count + page.skipped)
-            yield from self._decoded(request, page)
 
     def watch(self, wanted: Sequence[Range]) -> None:
         if self._wanted.past is None:

@@ -167,7 +167,7 @@ def _found_checks(path: Path) -> list[Path]:
 def _remove_found_checks(path: Path) -> None:
     for folder in filter(_is_earlier_check, _found_checks(path)):
         remove(folder)
-        sync_directory(folder.parent)  # Erasures are reported as complete from now on.
+        sync_directory(folder.parent)  # Erasures may now be reported as complete.
         logging.getLogger(__name__).info(
             "deleted %s, which an interrupted backup or snapshot had left", folder
         )

@@ -12,9 +12,12 @@ from node.query.messages import Postgres
 from stele.format.canonical import canonicalize
 from stele.query.plan import key_reading, sources
 from stele.query.syntax.declarations import parse_declaration
+from stele.query.values.key_ranges import integer_ranges
 from stele.rules.keys import derived_key
+from storage import key_survey
 from storage import limits as storage_limits
 from storage.commands import encode_group
+from storage.key_survey import RUNS_MAX, KeySurvey
 from storage.learned import save_learned
 from storage.outcomes import Refused
 from storage.store import Store
@@ -67,6 +70,9 @@ def test_answers_are_those_of_a_scan(driver, monkeypatch, name, seed):
     monkeypatch.setattr(storage_limits, "SCAN_ROWS_MAX", 12)
     monkeypatch.setattr(storage_limits, "SCAN_LIMIT_MAX", 7)
     monkeypatch.setattr(key_reading, "ORDERED_KEYS_MIN", 40)
+    monkeypatch.setattr(key_reading, "REQUEST_KEYS", 1)
+    monkeypatch.setattr(key_survey, "GAP_MIN", 2)
+    monkeypatch.setattr(key_survey, "RUNS_MAX", 3)
     declare(driver, kind.field, *keyed.OTHER_FIELDS)
     first = driver.store.view(LEDGER).seq
     for _ in range(6):
@@ -128,6 +134,35 @@ def test_text_keys_are_read_in_both_directions(driver, form):
     ):
         found = run(driver, f"SELECT VALUE id FROM t WHERE {clause} LIMIT 3", values[100])  # noqa: S608
         assert (found.answer[0], found.documents < 30) == ([*map(canonicalize, wanted)], True)
+
+
+@pytest.mark.parametrize("sign", [1, -1])
+def test_a_gap_between_integers_costs_nothing(driver, sign):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, [sign * n for n in (*range(1, 10_003), 41_385, 41_386, 99_999)])
+    committed(write(driver, (str(sign * 99_999), None)))
+    with pytest.MonkeyPatch.context() as patched:
+        reads = CountedReads(driver.store.engine, patched)
+        found = run(driver, NEWEST if sign > 0 else NEWEST.replace("DESC", ""))
+    assert (numbers_of(found), reads.rows < 50) == ([sign * n for n in (41_386, 41_385, 10_002)], True)
+
+
+def test_the_runs_of_a_survey_are_few_and_cover_all_integers():
+    dice, survey = Random(1), KeySurvey(None)
+    numbers = {dice.choice([1, -1]) * dice.randrange(10 ** dice.randint(1, 9)) for _ in range(3_000)}
+    for each in dice.sample(sorted(numbers), len(numbers)):
+        survey.note(str(each))
+    found = integer_ranges(-(10**9), 10**9, survey.shapes)
+    assert max(map(len, survey.shapes.integers.values())) == 2 * RUNS_MAX
+    places = [[at for at, each in enumerate(found) if each.has(str(n))] for n in sorted(numbers)]
+    assert (places, {*map(len, places)}) == (sorted(places), {1})
+
+
+def test_a_row_beyond_the_limit_does_not_fail_the_query(driver):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(10))
+    text = "SELECT id FROM t WHERE 10 / (id - 6) > -99 ORDER BY id DESC LIMIT 3"
+    assert run(driver, text, postgres=Postgres()).documents == 3
 
 
 def test_a_read_in_order_gives_up_when_the_rows_are_far_apart(driver):

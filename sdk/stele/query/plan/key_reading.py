@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain, groupby
+from itertools import chain, groupby, islice
 from math import ceil, floor
 from typing import NamedTuple
 
@@ -45,6 +45,12 @@ ORDERED_KEY_DOCUMENTS = 32
 
 A key costs about five documents of a scan, so giving up adds a sixth to the scan.
 """
+
+REQUEST_KEYS = 16
+"""A request to the node costs as much as this many keys."""
+
+SCANNED_RANGES_MAX = 16
+"""A condition that covers more runs of integers is served by a scan, which needs fewer requests."""
 
 READS_MAX = 4
 """A subquery that runs more often in one statement scans the table, whose documents can be cached."""
@@ -121,8 +127,11 @@ class KeyReading:
         name = "DOCUMENT KEY" if self.key is None else "PRIMARY KEY"
         return f"{name} ({conditions})" if conditions else name
 
-    def first_rows(self, rows: Rows, value: Evaluate, limit: Callable[[Row], int | None]) -> Rows:
-        """Reduce the filtered `rows` to the first `limit` in each order, with their ties, if cheap."""
+    def first_rows(self, rows: Rows, value: Evaluate | None, limit: Callable[[Row], int | None]) -> Rows:
+        """Reduce the filtered `rows` to the first `limit` in each order, if that is cheap.
+
+        In a join, rows can tie. `value` then computes their key.
+        """
 
         def first(row: Row) -> Iterator[Row]:
             run, count = self._run(row), limit(row)
@@ -130,7 +139,9 @@ class KeyReading:
             try:
                 for sort in self.sorts:
                     run.descending, run.rows = sort.descending, count or 0
-                    found += _first(rows(row), value, run.rows)
+                    found += (
+                        islice(rows(row), run.rows) if value is None else _first(rows(row), value, run.rows)
+                    )
             except (_GiveUp, EvaluationFailed):  # The scan may meet another error first.
                 found, run.descending = [], None
                 yield from rows(row)
@@ -156,13 +167,13 @@ class KeyReading:
 
         def spend(count: int) -> None:
             nonlocal left
+            left -= max(count, REQUEST_KEYS)
             if left < 0:
                 raise _GiveUp
-            left -= count
 
         table.keys.watch(key_ranges(self.access, row))
         if table.expect is not None:
-            table.expect(run.rows + 1)  # One more row rules out a tie.
+            table.expect(run.rows)
         return _read(table.keys, backwards(wanted) if run.descending else wanted, spend)
 
     def _run(self, row: Row) -> _Run:
@@ -201,7 +212,7 @@ class KeyReading:
             return None if shapes is None else found
         is_open = shapes is None and (least == -_INTEGER_MAX or most == _INTEGER_MAX)
         is_all = found == integer_ranges(-_INTEGER_MAX, _INTEGER_MAX, shapes)
-        return None if is_open or is_all else in_text_order(found)
+        return None if is_open or is_all or len(found) > SCANNED_RANGES_MAX else in_text_order(found)
 
     def _span(self, held: IndexField, kind: int, row: Row) -> Span:
         """The values of a `kind` that the conditions allow, possibly more."""

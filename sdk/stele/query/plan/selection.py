@@ -237,7 +237,8 @@ class QueryPlanner:
             rows = rows if first_revisions is None else first_revisions.instead_of(rows, where)
         if by_key is not None and by_key.sorts:
             wanted = None if is_grouped else self._bounds(node, scope)
-            leading = self.compiler.compile(by_key.sorts[0].expression, inner)
+            is_joined = isinstance(node.source, Join)
+            leading = self.compiler.compile(by_key.sorts[0].expression, inner) if is_joined else None
             rows = by_key.first_rows(rows, leading, lambda row: 1 if wanted is None else wanted(row)[1])
         if filters_first:
             rows = _completed(rows, scope.width)

@@ -49,12 +49,14 @@ class KeyRange(Struct, frozen=True, array_like=True):
 class KeyShapes(Struct, frozen=True, array_like=True):
     """A summary of all keys that a table has ever had.
 
-    `integers` has the first and last key of each length among the integers, in the order of texts. Negative
-    integers have negative lengths. `contents` says whether keys look like times, which PartiQL sorts by
+    For each length, `integers` has the first and last keys of a few runs that cover the integers, in the
+    order of texts. Negative integers have negative lengths.
+
+    `contents` says whether keys look like times, which PartiQL sorts by
     instant. `marks` are those of all keys, as `marks_in` gives them.
     """
 
-    integers: dict[int, tuple[str, str]]
+    integers: dict[int, tuple[str, ...]]
     contents: Contents
     marks: Marks
 
@@ -88,19 +90,19 @@ def integer_ranges(least: int, most: int, shapes: KeyShapes | None) -> list[KeyR
     """
     found = []
     for length in range(signed_length(str(least)), signed_length(str(most)) + 1):
-        if length in (-1, 0) or (shapes is not None and length not in shapes.integers):
-            continue
-        if shapes is not None:
-            first, last = sorted(map(int, shapes.integers[length]))
-        elif length > 0:
-            first, last = 10 ** (length - 1) * (length > 1), 10**length - 1
-        else:
-            first, last = 1 - 10 ** (-length - 1), -(10 ** (-length - 2))
-        first, last = max(first, least), min(last, most)
-        if first <= last:
-            low, high = sorted([str(first), str(last)])
-            found.append(KeyRange(low, high, abs(length), abs(length), descending=length < 0))
+        bounds = _all_of(length) if shapes is None else sorted(map(int, shapes.integers.get(length, ())))
+        for first, last in zip(bounds[::2], bounds[1::2], strict=True):
+            if first <= most and last >= least and least <= most:
+                low, high = sorted([str(max(first, least)), str(min(last, most))])
+                found.append(KeyRange(low, high, abs(length), abs(length), descending=length < 0))
     return found
+
+
+def _all_of(length: int) -> list[int]:
+    """The smallest and the largest integer of a signed length; empty if there is none."""
+    if length > 0:
+        return [10 ** (length - 1) * (length > 1), 10**length - 1]
+    return [1 - 10 ** (-length - 1), -(10 ** (-length - 2))] if length < -1 else []
 
 
 def backwards(ranges: Sequence[KeyRange]) -> list[KeyRange]:
