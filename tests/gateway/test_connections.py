@@ -258,8 +258,8 @@ def test_a_read_in_a_transaction_is_cosigned_or_fails(
 ):
     read, run = "SELECT v FROM t WHERE id = 1", PostgresTransaction.run
 
-    async def forged(self, statement):
-        async for part in run(self, statement):
+    async def forged(self, statement, **options):
+        async for part in run(self, statement, **options):
             yield part._replace(rows=[["666"]]) if statement.text == read else part
 
     monkeypatch.setattr(PostgresTransaction, "run", forged)
