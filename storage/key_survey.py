@@ -58,7 +58,7 @@ class KeySurvey:
     def _note_integer(self, key: str) -> None:
         bounds = self._integers.setdefault(length := signed_length(key), [])
         place = bisect_left(bounds, key)
-        if place % 2:
+        if place % 2 or bounds[place : place + 1] == [key]:  # A run has it. Runs must not overlap.
             return
         gap_min = self._gaps_min.get(length, GAP_MIN)
         for neighbour in (place - 1, place):

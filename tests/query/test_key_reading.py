@@ -150,12 +150,19 @@ def test_a_gap_between_integers_costs_nothing(driver, sign):
 def test_the_runs_of_a_survey_are_few_and_cover_all_integers():
     dice, survey = Random(1), KeySurvey(None)
     numbers = {dice.choice([1, -1]) * dice.randrange(10 ** dice.randint(1, 9)) for _ in range(3_000)}
-    for each in dice.sample(sorted(numbers), len(numbers)):
+    for each in dice.sample([*sorted(numbers)] * 2, 2 * len(numbers)):
         survey.note(str(each))
     found = integer_ranges(-(10**9), 10**9, survey.shapes)
     assert max(map(len, survey.shapes.integers.values())) == 2 * RUNS_MAX
     places = [[at for at, each in enumerate(found) if each.has(str(n))] for n in sorted(numbers)]
     assert (places, {*map(len, places)}) == (sorted(places), {1})
+
+
+def test_a_key_that_is_noted_again_stays_in_one_run():
+    survey = KeySurvey(None)
+    for key in ("1000", "1600", "1400", "1600"):
+        survey.note(key)
+    assert survey.shapes.integers == {4: ("1000", "1400", "1600", "1600")}
 
 
 def test_a_row_beyond_the_limit_does_not_fail_the_query(driver):
