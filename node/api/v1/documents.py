@@ -6,8 +6,9 @@ from typing import Annotated, Any, Literal
 from urllib.parse import quote
 
 from aiohttp import web
-from msgspec import UNSET, Meta, UnsetType
+from msgspec import UNSET, Meta, Raw, UnsetType, json
 
+from consensus.replica import Replica
 from node import limits
 from node.access.roles import require
 from node.api.edge.answers import (
@@ -55,9 +56,13 @@ from node.service.authors import Authors, Proved
 from node.service.proofs import Proofs, Prover
 from node.service.views import Views
 from node.service.writer import Writer, committed
+from stele.format.times import format_time, parse_time
 from stele.rules.conversion import payload_key
 from stele.rules.value_types import declared_types
+from stele.verify.document import with_data
 from stele.verify.proof_shape import DocumentProof
+from stele.verify.receipt import Kind
+from stele.wire.majority import majority_of
 from storage.commands import Condition, Operation, Transact, Updating
 from storage.errors import TableDropped, TableUnknown
 from storage.view import Revision, View
@@ -68,8 +73,16 @@ EMPTY_PAGES_MAX = 25
 Proof = Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")]
 
 
-class DocumentQuery(ViewQuery, kw_only=True, frozen=True):
+class RevisionQuery(ViewQuery, kw_only=True, frozen=True):
     version: Version | UnsetType = UNSET
+
+
+class ReceiptQuery(RevisionQuery, kw_only=True, frozen=True):
+    cosignatures: Cosignatures | UnsetType = UNSET
+    cosigners: Cosigners = ""
+
+
+class DocumentQuery(RevisionQuery, kw_only=True, frozen=True):
     proof: Proof = False
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
@@ -392,30 +405,90 @@ async def get_history(
     return await _history_answer(call, views, shown, view, table, None)
 
 
+@ROUTES("GET", "/{key}/receipt", "The receipt.", permission="read", problems=("gone", "ledger-importing"))
+async def get_receipt(
+    call: Call, query: ReceiptQuery, proofs: Proofs, replica: Replica
+) -> WholeAnswer[schemas.DocumentReceipt]:
+    """Get a document's receipt, which `stele verify` checks offline.
+
+    It proves the current revision or its absence, a given version, or the revision as of a block or time.
+    Without `cosignatures` and `cosigners`, the node waits for a majority of the voters to cosign.
+    """
+    _, table, key = call.names
+    if sum(each is not UNSET for each in (query.version, query.as_of_seq, query.as_of)) > 1:
+        raise Problem("invalid-parameter", "version, as_of_seq and as_of exclude each other")
+    count, cosigners = query.cosignatures or 0, query.cosigners
+    if query.cosignatures is UNSET and not cosigners:
+        count, cosigners = majority_of(replica.membership.voter_ids, proofs.signing.keys.history().replicas)
+
+    def prove(prover: Prover, view: View) -> tuple[DocumentProof, tuple[Revision | Problem, View] | Problem]:
+        proof, shown = _proved(prover, view, table, key, query)
+        if isinstance(shown, Problem) and shown.slug != "erased" and query.version is not UNSET:
+            return proof, shown  # No kind of receipt claims that a version is absent.
+        return proof, (shown, view)
+
+    wanted = DocumentQuery(cosignatures=count, cosigners=cosigners)
+    (shown, view), encoded = await proofs.document(call.reading(query), wanted, prove)
+    proof = json.decode(encoded)
+    if isinstance(shown, Revision):
+        proof = with_data(proof, Raw(shown.payload))
+    elif call.read_notes is not None:
+        call.read_notes.show_nothing()
+    receipt = schemas.DocumentReceipt(
+        receipt=1,
+        kind=_receipt_kind(query, shown),
+        ledger=proof["checkpoint"].partition("\n")[0],
+        ledger_id=view.ledger_id.hex(),
+        table=table,
+        key=key,
+        version=query.version,
+        as_of_seq=query.as_of_seq,
+        as_of=UNSET if query.as_of_time is None else format_time(parse_time(query.as_of_time)),
+        proof=proof,
+    )
+    return answer(encode(receipt))
+
+
+def _receipt_kind(query: ReceiptQuery, shown: Revision | Problem) -> Kind:
+    if query.version is not UNSET:
+        return "revision"
+    if query.as_of is not UNSET or query.as_of_seq is not UNSET:
+        return "as-of"
+    return "current" if isinstance(shown, Revision) or shown.slug == "erased" else "absence"
+
+
 async def _get_proved(
     call: Call, query: DocumentQuery, views: Views, proofs: Proofs
 ) -> WholeAnswer[schemas.DocumentAnswer]:
     """Respond with a document and its proof. If the document is absent, the error has a proof of that."""
     _, table, key = call.names
-    dated = query.as_of is not UNSET or query.as_of_seq is not UNSET
 
     def prove(prover: Prover, view: View) -> tuple[DocumentProof, tuple[Revision, View] | Problem]:
-        if query.version is not UNSET:
-            proof = prover.version(view, table, key, query.version, dated=dated)
-        elif dated:
-            proof = prover.as_of(view, table, key)
-        else:
-            proof = prover.current(table, key)
-        try:
-            return proof, (_shown(view, table, key, query), view)
-        except (Problem, TableUnknown, TableDropped) as error:
-            return proof, _problem(error)
+        proof, shown = _proved(prover, view, table, key, query)
+        return proof, shown if isinstance(shown, Problem) else (shown, view)
 
     shown, encoded = await proofs.document(call.reading(query), query, prove)
     revision, view = shown
     signers = views.store.journal(view.ledger).signers(revision)
     body = document_body(revision, view.seq, encoded, signers, _types_of(view, table, revision, query))
     return answer(body, etag=view.etag(table, revision.version))
+
+
+def _proved(
+    prover: Prover, view: View, table: str, key: str, query: RevisionQuery
+) -> tuple[DocumentProof, Revision | Problem]:
+    """The proof for a read, and the revision or the reason why there is none."""
+    dated = query.as_of is not UNSET or query.as_of_seq is not UNSET
+    if query.version is not UNSET:
+        proof = prover.version(view, table, key, query.version, dated=dated)
+    elif dated:
+        proof = prover.as_of(view, table, key)
+    else:
+        proof = prover.current(table, key)
+    try:
+        return proof, _shown(view, table, key, query)
+    except (Problem, TableUnknown, TableDropped) as error:
+        return proof, _problem(error)
 
 
 async def _prove_history(
@@ -443,7 +516,7 @@ def _problem(error: Exception) -> Problem:
     return problem
 
 
-def _shown(view: View, table: str, key: str, query: DocumentQuery) -> Revision:
+def _shown(view: View, table: str, key: str, query: RevisionQuery) -> Revision:
     """The revision that a read requests. Raises Problem, TableUnknown or TableDropped."""
     wanted = query.version
     revision = view.get(table, key) if wanted is UNSET else view.version(table, key, wanted)

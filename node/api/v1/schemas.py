@@ -26,6 +26,7 @@ from stele.format.times import parse_time
 from stele.rules.updates import FIELDS_MAX as UPDATE_FIELDS_MAX
 from stele.verify.authors import AuthorProof
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
+from stele.verify.receipt import Claim
 from stele.wire import cluster, documents, transactions
 from stele.wire.documents import Signers, Types
 from stele.wire.ledgers import IndexInfo
@@ -207,6 +208,14 @@ class DocumentAnswer(documents.Document, kw_only=True, frozen=True):
 
     types: Types | UnsetType = UNSET
     proof: DocumentProof | UnsetType = UNSET  # type: ignore[assignment]  # Clients keep it as JSON.
+
+
+class DocumentReceipt(Claim, kw_only=True):
+    """A document's receipt. The content, unless absent or erased, is `proof.document.revision.data`."""
+
+    table: str
+    key: str
+    proof: DocumentProof
 
 
 class ListedDocument(msgspec.Struct, kw_only=True, frozen=True):

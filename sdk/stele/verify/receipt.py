@@ -57,12 +57,11 @@ class ReceiptTimestamp(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     note: str | UnsetType = UNSET
 
 
-class Receipt(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
-    """A claim and its proof. `ledger` is the log's origin, "<cluster>/<ledger>".
+class Claim(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw_only=True):
+    """What a receipt is about. `ledger` is the log's origin, "<cluster>/<ledger>".
 
     `kind` decides which fields are set. A document's receipt has `table` and `key`, and its data in `proof`.
-    Kind "revision" adds `version`; "as-of" adds `as_of_seq` or `as_of` (a time as in headers). A block's
-    receipt has `block`, as served. A query's receipt has the fields from `statement` to `erased`.
+    Kind "revision" adds `version`; "as-of" adds `as_of_seq` or `as_of` (a time as in headers).
     """
 
     receipt: Literal[1, 2]
@@ -74,6 +73,14 @@ class Receipt(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True, kw
     version: Count | UnsetType = UNSET
     as_of_seq: Count | UnsetType = UNSET
     as_of: str | UnsetType = UNSET
+
+
+class Receipt(Claim, kw_only=True):
+    """A claim and its proof.
+
+    A block's receipt has `block`, as served. A query's receipt has the fields from `statement` to `erased`.
+    """
+
     block: ShownBlock | UnsetType = UNSET
     statement: str | UnsetType = UNSET
     parameters: list[msgspec.Raw] | UnsetType = UNSET
@@ -209,7 +216,15 @@ class _OpaqueReceipt(msgspec.Struct):
     block: OpaqueBlock | None = None
 
 
+class _Read(msgspec.Struct):
+    """The members by which the response to a read with a proof is recognized."""
+
+    read_seq: msgspec.Raw | UnsetType = UNSET
+    proof: msgspec.Raw | UnsetType = UNSET
+
+
 _opaque_decoder = msgspec.json.Decoder(_OpaqueReceipt)
+_read_decoder = msgspec.json.Decoder(_Read)
 
 
 class ReceiptVerifier:
@@ -284,6 +299,11 @@ def parse_receipt(text: bytes) -> Receipt:
             raise Malformed(
                 "this is a cosigned answer, which takes no timestamp: check it with `stele verify`, "
                 "stele.verify.verify_answer or stele.client.verify_query_receipt"
+            ) from None
+        read = shape.decode(_read_decoder, text, "receipt")
+        if UNSET not in (read.read_seq, read.proof):
+            raise Malformed(
+                "this is the response to a read with proof=true: request .../documents/KEY/receipt instead"
             ) from None
         raise
     shape.refuse_repeated_members(text, "receipt")

@@ -37,6 +37,7 @@ def make(node: ServedNode, name: str, documents: int) -> str:
         "/proofs/state?table=cars&key=k&cosignatures=5",
         "/tables/cars/documents/k?proof=true&cosignatures=5",
         "/tables/cars/documents/k/history?proof=true&cosignatures=5",
+        "/tables/cars/documents/k/receipt?cosignatures=5",
     ],
 )
 def test_a_waiting_request_is_not_answered_from_another_ledger(

@@ -55,6 +55,7 @@ from stele.verify.merkle import leaf_hash
 from stele.verify.note import split_note
 from stele.verify.policy import TrustPolicy
 from stele.verify.proof_shape import ShownBlock, ShownErasure
+from stele.verify.receipt import Claim, Kind
 from stele.verify.succession import carry_over, successor
 from stele.wire.cluster import ClusterStatus
 from stele.wire.inventory import ErasureBlock, ErasureBlocks
@@ -376,11 +377,10 @@ class ErasureLists:
         status = (await self._session.transport.call(request)).decode(ClusterStatus)
         return {"cosignatures": str(sum(each.voter for each in status.members) // 2 + 1)}
 
-    async def _unchecked_receipt(self, kind: str, members: dict[str, Any], proof: object) -> bytes:
-        head = {"receipt": 1, "kind": kind, "ledger": note_of(proof).partition("\n")[0]}
-        return msgspec.json.encode(
-            {**head, "ledger_id": await self._session.ledger_id(), **members, "proof": proof}
-        )
+    async def _unchecked_receipt(self, kind: Kind, members: dict[str, Any], proof: object) -> bytes:
+        origin = note_of(proof).partition("\n")[0]
+        head = Claim(receipt=1, kind=kind, ledger=origin, ledger_id=await self._session.ledger_id())
+        return msgspec.json.encode({**msgspec.to_builtins(head), **members, "proof": proof})
 
     async def verified_lists(
         self, lists: Iterable[tuple[str, bytes]], policies: Sequence[TrustPolicy]

@@ -35,7 +35,15 @@ from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
-from stele.verify.receipt import ReceiptReport, is_signed, parse_receipt, verify_proofs, verify_receipt
+from stele.verify.receipt import (
+    Claim,
+    Kind,
+    ReceiptReport,
+    is_signed,
+    parse_receipt,
+    verify_proofs,
+    verify_receipt,
+)
 
 if TYPE_CHECKING:
     from cryptography.x509 import Certificate
@@ -86,7 +94,7 @@ class Receipts:
         path = checked_path(self._session, table, key)
         members: dict[str, Any] = {"table": table, "key": key}
         query: dict[str, str] = {}
-        kind = "current"
+        kind: Kind = "current"
         if history:
             kind, path, query = "history", path + "/history", {"limit": str(PAGE_SIZE_MAX)}
         elif version is not None:
@@ -101,7 +109,7 @@ class Receipts:
 
         async def read() -> bytes:
             found, proof = await self._proof(path, query, Question(table, key, version, moment), floor)
-            shown = "absence" if kind == "current" and not found else kind
+            shown: Kind = "absence" if kind == "current" and not found else kind
             text, report = await self.checked_receipt(shown, members, proof, floor)
             _warn_of_other_key(report, key, warn)
             return text
@@ -206,7 +214,7 @@ class Receipts:
             await self._reads.check_absence(error, Question(table, key), floor)
             raise
         proof = answer.decode(dict[str, Any]).get("proof")
-        kind = "current" if withhold(proof) else "absence"
+        kind: Kind = "current" if withhold(proof) else "absence"
         text, report = await self.checked_receipt(kind, members, proof, floor, data=False)
         _warn_of_other_key(report, key, warn)
         return text
@@ -270,11 +278,12 @@ class Receipts:
         return True, checked("the answer", note_of(proof), lambda: with_data(proof, members.get("data")))
 
     async def checked_receipt(
-        self, kind: str, members: dict[str, Any], proof: object, floor: Floor, *, data: bool = True
+        self, kind: Kind, members: dict[str, Any], proof: object, floor: Floor, *, data: bool = True
     ) -> tuple[bytes, ReceiptReport]:
         guard = await self._session.guard()
-        head = {"receipt": 1, "kind": kind, "ledger": guard.origin, "ledger_id": guard.ledger_id}
-        text = msgspec.json.format(msgspec.json.encode({**head, **members, "proof": proof}), indent=1)
+        head = Claim(receipt=1, kind=kind, ledger=guard.origin, ledger_id=guard.ledger_id)
+        receipt = {**msgspec.to_builtins(head), **members, "proof": proof}
+        text = msgspec.json.format(msgspec.json.encode(receipt), indent=1)
         note = note_of(proof)
         guard.check_origin(note)
 

@@ -15,6 +15,7 @@ from stele.common.observer import log_warning
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey
 from stele.wire.cluster import ClusterKeys, ClusterStatus
+from stele.wire.majority import majority_of
 
 MAJORITY_TIMEOUT_S = 6.0
 """Timeout for fetching the voting nodes' keys. It slightly exceeds a node's own wait for cosignatures."""
@@ -58,24 +59,15 @@ async def _cosigned(transport: Transport, ledger: str, make: Callable[[], Awaita
 
 
 async def _majority_query(transport: Transport, ledger: str) -> dict[str, str]:
-    """Query parameters that make a node wait for cosignatures from a majority of the voting nodes.
-
-    A node that has several keys must sign with all of them.
-    """
+    """Query parameters that make a node wait for cosignatures from a majority of the voting nodes."""
     headers = routed_to(ledger)
     status = (await transport.call(Request("GET", "/v1/cluster", headers=headers))).decode(ClusterStatus)
     keys = (await transport.call(Request("GET", "/v1/cluster/keys", headers=headers))).decode(ClusterKeys)
     voters = {each.id for each in status.members if each.voter}
-    majority = len(voters) // 2 + 1
-    signers = [
-        _quorum(len(each.verifier_keys), [VerifierKey.parse(key).key_id.hex() for key in each.verifier_keys])
+    active = {
+        each.node: [*map(VerifierKey.parse, each.verifier_keys)]
         for each in keys.replicas
         if each.state == "active" and each.node in voters
-    ]
-    # A number alone also counts standbys. It must do until a new cluster has recorded the voters' keys.
-    query = {"cosignatures": str(majority)}
-    return query if len(signers) < len(voters) else query | {"cosigners": _quorum(majority, signers)}
-
-
-def _quorum(required: int, members: list[str]) -> str:
-    return f"{required}({','.join(members)})"
+    }
+    count, cosigners = majority_of(voters, active)
+    return {"cosignatures": str(count)} | ({"cosigners": cosigners} if cosigners else {})
