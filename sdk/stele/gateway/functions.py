@@ -18,7 +18,10 @@ from stele.gateway.session import Command, Session
 from stele.gateway.settings import boolean
 from stele.gateway.words import Words
 from stele.query.execute.run import RunContext
+from stele.query.postgres import text_forms
 from stele.query.postgres.session import SESSION_FUNCTIONS
+from stele.query.postgres.sqlstates import Failed
+from stele.query.postgres.types import Type
 
 _VOID_OID = 2278
 _FIRST_CALL_LENGTH_MAX = 4_096
@@ -33,14 +36,26 @@ _FUNCTIONS: dict[str, tuple[str, tuple[str, ...], int]] = {
     "stele_receipt": ("text", ("text", "text", "int8"), 2),
     "version": ("text", (), 0),
 }
+_RECEIPT_CASTS = {
+    **dict.fromkeys(("text", "varchar"), "text"),
+    **dict.fromkeys(("int2", "smallint"), "int2"),
+    **dict.fromkeys(("int4", "int", "integer"), "int4"),
+    **dict.fromkeys(("int8", "bigint"), "int8"),
+    "uuid": "uuid",
+}
 _may_call = re.compile(rf"\b(?:{'|'.join(_FUNCTIONS)})\b", re.IGNORECASE).search
 
 
-class _Call(NamedTuple):
-    """A parsed function call. Each argument is a text, None for null, or a parameter's index."""
+class _Argument(NamedTuple):
+    """A text, None for null, or a parameter's index; and the types that it is cast to, in order."""
 
+    value: str | int | None
+    casts: tuple[str, ...] = ()
+
+
+class _Call(NamedTuple):
     function: str
-    arguments: list[str | int | None]
+    arguments: list[_Argument]
     column: Column
 
 
@@ -59,14 +74,15 @@ def selection_of(statement: str) -> Command | None:
         if words.has("stele_receipt ("):
             raise Refusal(
                 NOT_SUPPORTED,
-                "stele_receipt(table, key [, version]) takes only constants or parameters, and no FROM",
+                "stele_receipt(table, key [, version]) takes only constants or parameters, and no FROM; "
+                "they may be cast to text, uuid or an integer type",
             ) from None
         return None
     types = {
-        argument: OIDS[type_name]
+        argument.value: OIDS[argument.casts[0] if argument.casts else type_name]
         for each in calls
         for argument, type_name in zip(each.arguments, _FUNCTIONS[each.function][1], strict=False)
-        if isinstance(argument, int)
+        if isinstance(argument.value, int)
     }
     if sorted(types) != [*range(len(types))]:
         raise Refusal("42P18", "could not determine data type of a parameter")
@@ -75,7 +91,7 @@ def selection_of(statement: str) -> Command | None:
     async def run(session: Session, parameters: Row) -> Batch:
         row = []
         for call in calls:
-            arguments = [parameters[each] if isinstance(each, int) else each for each in call.arguments]
+            arguments = [_text_of(each, parameters) for each in call.arguments]
             row.append(await _result(session, call.function, arguments))
         return Batch(columns, [row], "SELECT 1")
 
@@ -86,19 +102,20 @@ def _call(words: Words) -> _Call:
     words.accept("pg_catalog .")
     function = words.expect(*_FUNCTIONS)
     result, types, required = _FUNCTIONS[function]
-    arguments: list[str | int | None] = []
+    arguments: list[_Argument] = []
+    read = _receipt_argument if function == "stele_receipt" else _argument
     if function not in _KEYWORDS or (function == "current_schema" and words.next.value == "("):
         words.expect("(")
         while len(arguments) < required or (len(arguments) < len(types) and words.next.value == ","):
             if arguments:
                 words.expect(",")
-            arguments.append(_argument(words, types[len(arguments)]))
+            arguments.append(read(words, types[len(arguments)]))
         words.expect(")")
     name = words.name() if words.accept("as") or words.next.kind == "quoted" else function
     return _Call(function, arguments, Column(name, result, OIDS.get(result, _VOID_OID)))
 
 
-def _argument(words: Words, type_name: str) -> str | int | None:
+def _argument(words: Words, type_name: str) -> _Argument:
     argument: str | int | None
     if words.next.word.startswith("$"):
         argument = int(words.take("operator")[1:]) - 1
@@ -108,7 +125,33 @@ def _argument(words: Words, type_name: str) -> str | int | None:
         argument = (type_name == "bool" and words.accept("true", "false")) or words.take("text", "number")
     if type_name == "text":
         words.accept(":: text", ":: varchar")
-    return argument
+    return _Argument(argument)
+
+
+def _receipt_argument(words: Words, type_name: str) -> _Argument:
+    """Parse an argument as drivers write it, such as `-7`, `'…'::uuid` or JDBC's `('7'::int8)`."""
+    if opening := words.accept("(", "cast ("):
+        value, casts = _receipt_argument(words, type_name)
+        if opening != "(":
+            words.expect("as")
+            casts += (_RECEIPT_CASTS[words.expect(*_RECEIPT_CASTS)],)
+        words.expect(")")
+    else:
+        value, casts = ("-" + words.take("number"), ()) if words.accept("-") else _argument(words, type_name)
+    while words.accept("::"):
+        casts += (_RECEIPT_CASTS[words.expect(*_RECEIPT_CASTS)],)
+    return _Argument(value, casts)
+
+
+def _text_of(argument: _Argument, parameters: Row) -> str | None:
+    """The argument's text after its casts, which give a UUID or an integer its stored spelling."""
+    text = parameters[argument.value] if isinstance(argument.value, int) else argument.value
+    try:
+        for name in argument.casts:
+            text = None if text is None else str(text_forms.reader(Type(name))(text))
+    except Failed as error:
+        raise Refusal(error.sqlstate, str(error)) from None
+    return text
 
 
 async def _result(session: Session, function: str, arguments: list[str | None]) -> str | None:
