@@ -13,7 +13,8 @@ from stele.query.execute import run
 from stele.query.execute.run import Row
 from stele.query.plan.changes import Change
 from stele.query.postgres import text_forms
-from stele.query.postgres.key_names import key_name, noted_names
+from stele.query.postgres.advice import DELETES
+from stele.query.postgres.key_names import defers_deletes, key_name, noted_names
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Violation
 from stele.query.postgres.types import of_field
@@ -213,11 +214,15 @@ class Constraints:
         )
 
     def _check_deleted(self) -> None:
-        for entry, reference in self._references.referrers.get(self.table.name, ()):
+        referrers = self._references.referrers.get(self.table.name, ())
+        # PostgreSQL reports a deferred key only at the commit. A Django program that catches IntegrityError
+        # around the delete would therefore not expect it, and its atomic block would roll back silently.
+        is_deferred = all(defers_deletes(entry.declaration, each.name) for entry, each in referrers)
+        for entry, reference in referrers:
             raise Violation(
-                FOREIGN_KEY_VIOLATION,
+                NOT_SUPPORTED if is_deferred else FOREIGN_KEY_VIOLATION,
                 f'delete on table "{self.table.name}" violates foreign key constraint "{reference.name}" on '
-                f'table "{entry.name}": a referenced table refuses all deletes',
+                f'table "{entry.name}": a referenced table refuses all deletes; {DELETES}',
                 entry.name,
                 reference.name,
             )

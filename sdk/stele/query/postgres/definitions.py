@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from stele.query.errors import QueryInvalid
+from stele.query.postgres.advice import RENAMES, SEQUENCES
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import (
@@ -80,7 +81,9 @@ class _Parser(IdentityParser):
             "ALTER SEQUENCE": self._alter_sequence,
         }
         if tag == "CREATE SEQUENCE":
-            raise self.error(NOT_SUPPORTED, f"{tag} is not supported: use a serial or identity column", 0)
+            raise self.error(NOT_SUPPORTED, f"{tag} is not supported: {SEQUENCES}", 0)
+        if tag == "ALTER INDEX" and any(each.word == "RENAME" for each in self.tokens):
+            raise self.unsupported("ALTER INDEX … RENAME", 0, RENAMES)
         if tag not in parsers:
             raise self.unsupported(tag[:60], 0)
         return parsers[tag](), tag
@@ -201,6 +204,8 @@ class _Parser(IdentityParser):
             self._alter_column(draft, self.name())
         elif self.next_is("(", ahead=1) and self.take("SET"):
             self._options(draft)
+        elif self.take("RENAME"):
+            raise self.unsupported("ALTER TABLE … RENAME", advice=RENAMES)
         else:
             raise self.unsupported(f"ALTER TABLE … {self.advance().word[:60]}")
 
@@ -459,8 +464,8 @@ class _AnyTable(TableDraft):
 
 
 class _SyntaxParser(_Parser):
-    def unsupported(self, what: str, at: int | None = None) -> QueryInvalid:
-        error = super().unsupported(what, at)
+    def unsupported(self, what: str, at: int | None = None, advice: str = "") -> QueryInvalid:
+        error = super().unsupported(what, at, advice)
         return Unparsable(str(error), error.at)
 
     def _draft(self, name: Identifier) -> TableDraft:

@@ -28,6 +28,7 @@ from stele.query.postgres import (
     times,
     zones,
 )
+from stele.query.postgres.advice import ADVISORY_LOCKS, SEQUENCES
 from stele.query.postgres.casts import (
     TIMES,
     Convert,
@@ -394,7 +395,12 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
         return Typed(Call.of(Routine(name, SESSION_FUNCTIONS[name], "context"), (), at=at), TEXT)
     if name in GENERIC and GENERIC[name][0] <= len(arguments) <= GENERIC[name][1]:
         return GENERIC[name][2](name, arguments, at)
-    if name in ("nextval", "currval", "lastval", "setval"):
+    if name.startswith(("pg_advisory_", "pg_try_advisory_")):
+        raise Invalid("42883", f"function {name} is not supported: {ADVISORY_LOCKS}", at)
+    if name == "nextval":
+        advice = f"{SEQUENCES}, and read a new row's number with RETURNING"
+        raise Invalid(NOT_SUPPORTED, f"{name} is not supported: {advice}", at)
+    if name in ("currval", "lastval", "setval"):
         advice = (
             "read a new row's number with RETURNING, and move a counter with ALTER SEQUENCE … RESTART WITH"
         )

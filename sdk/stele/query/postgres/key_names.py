@@ -31,3 +31,9 @@ def noted_actions(declaration: Declaration | None, name: str) -> list[str]:
     The only item has one letter per action and then the name, as in `["ac orders_fk"]`.
     """
     return [each for each in noted_names(declaration, "actions") if each.partition(" ")[2] == name]
+
+
+def defers_deletes(declaration: Declaration | None, name: str) -> bool:
+    """Whether PostgreSQL checks a delete against foreign key `name` only at the commit."""
+    is_restricted = any(ACTIONS.get(each[1]) == "RESTRICT" for each in noted_actions(declaration, name))
+    return name in noted_names(declaration, "deferred") and not is_restricted

@@ -112,8 +112,8 @@ class TokenReader:
         where = "end of input" if self.token.kind == "end" else f'or near "{self.token.value:.60}"'
         return Unparsable(f"syntax error at {where}", self.token.at)
 
-    def unsupported(self, what: str, at: int | None = None) -> QueryInvalid:
-        return self.error("0A000", f"{what} is not supported", at)
+    def unsupported(self, what: str, at: int | None = None, advice: str = "") -> QueryInvalid:
+        return self.error("0A000", f"{what} is not supported{advice and ': '}{advice}", at)
 
     def finish(self) -> None:
         """Check that the statement ends here."""

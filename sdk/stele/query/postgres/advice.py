@@ -1,0 +1,25 @@
+"""How users of common frameworks go on without the features that Stele lacks.
+
+These texts are part of an error's message, because most libraries do not show its hint.
+"""
+
+DELETES = (
+    "mark the row as deleted instead, or drop every foreign key to the table, which ends their checks "
+    "(Django: db_constraint=False; GORM: DisableForeignKeyConstraintWhenMigrating and DropConstraint; "
+    "Drizzle: omit references(); JPA: ConstraintMode.NO_CONSTRAINT and ALTER TABLE … DROP CONSTRAINT)"
+)
+RENAMES = (
+    "take the rename out of the migration, and keep the old name in the database "
+    "(Django: set db_column, db_table or the index's name, and run makemigrations before you rename the "
+    "field or model; GORM: the tag column, or TableName(); Drizzle: the name in pgTable() or text(); "
+    "JPA: the name in @Column or @Table)"
+)
+SEQUENCES = (
+    "use a serial or identity column (Django: BigAutoField; GORM: the tag autoIncrement; "
+    "Drizzle: generatedAlwaysAsIdentity(); JPA: GenerationType.IDENTITY)"
+)
+ADVISORY_LOCKS = (
+    "Stele has no advisory locks, so lock by inserting a row with a primary key "
+    "(golang-migrate: a URL with pgx4:// and x-lock-strategy=table; "
+    "Flyway: the class FlywayOnStele from Stele's examples/spring-payments)"
+)

@@ -1,0 +1,132 @@
+"""A refused delete or rename reaches a Django program, and the error's advice works."""
+
+import subprocess
+import sys
+
+import psycopg
+import pytest
+
+from tests.drivers.programs import environment_of
+
+pytestmark = pytest.mark.system
+
+SETTINGS = """
+import os
+DATABASES = {"default": {"ENGINE": "django.db.backends.postgresql", "NAME": os.environ["PGDATABASE"]}}
+DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"
+INSTALLED_APPS = ["bank"]
+"""
+MODELS = """
+from django.db import models
+
+class Account(models.Model):
+    name = models.TextField()
+
+class Payment(models.Model):
+    account = models.ForeignKey(Account, models.PROTECT)
+"""
+OPEN_AND_CLOSE = """
+from contextlib import suppress
+from django.db import IntegrityError, transaction
+
+with transaction.atomic():
+    Account.objects.create(name="new")
+    with suppress(IntegrityError):
+        Account.objects.get(name="old").delete()
+"""
+
+
+class Project:
+    def __init__(self, folder, dsn):
+        self.folder, self.dsn, self.models = folder, dsn, folder / "bank/models.py"
+        (folder / "bank").mkdir()
+        (folder / "settings.py").write_text(SETTINGS)
+        (folder / "bank/__init__.py").touch()
+        self.models.write_text(MODELS)
+
+    def manage(self, *arguments):
+        """Run a command, and answer its questions with yes. Returns its error, or an empty text."""
+        command = [sys.executable, "-B", "-m", "django", *arguments, "--settings=settings"]
+        environment = environment_of(self.dsn) | {"PGOPTIONS": "-c stele.commit_in_parts=on"}
+        options = {"cwd": self.folder, "env": environment, "input": "y\n" * 3, "timeout": 100}
+        done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+        return done.stderr if done.returncode else ""
+
+    def edit(self, old, new):
+        self.models.write_text(self.models.read_text().replace(old, new))
+        assert not self.manage("makemigrations", "bank")
+
+    def names(self):
+        with psycopg.connect(self.dsn) as connection:
+            return [name for (name,) in connection.execute("SELECT name FROM bank_account")]
+
+
+@pytest.fixture
+def project(database, tmp_path):
+    made = Project(tmp_path, database.dsn)
+    assert not made.manage("makemigrations", "bank")
+    assert not made.manage("migrate")
+    assert not made.manage("shell", "-c", "Account.objects.create(name='old')")
+    return made
+
+
+def test_django_sees_a_refused_delete_and_drops_the_foreign_key(project):
+    assert "NotSupportedError" in project.manage("shell", "-c", OPEN_AND_CLOSE)
+    assert project.names() == ["old"]
+
+    project.edit("models.PROTECT", "models.PROTECT, db_constraint=False")
+    assert not project.manage("migrate")
+    assert not project.manage("shell", "-c", OPEN_AND_CLOSE)
+    assert project.names() == ["new"]
+
+
+def test_django_renames_a_field_and_a_model_and_keeps_their_names_in_the_database(project):
+    project.edit("name =", "title =")
+    assert "db_column" in project.manage("migrate")
+
+    next(project.folder.glob("bank/migrations/0002_*")).unlink()
+    kept = 'name = models.TextField(db_column="name")\n\n    class Meta:\n        db_table = "bank_account"'
+    project.edit("title = models.TextField()", kept)
+    project.edit("name =", "title =")
+    project.edit("Account", "Wallet")
+    assert not project.manage("migrate")
+    assert not project.manage("shell", "-c", "Wallet.objects.filter(title='old').update(title='new')")
+    assert project.names() == ["new"]
+
+
+@pytest.mark.parametrize(
+    ("keys", "sqlstate"),
+    [
+        (["DEFERRABLE INITIALLY DEFERRED", "ON UPDATE RESTRICT DEFERRABLE INITIALLY DEFERRED"], "0A000"),
+        (["DEFERRABLE INITIALLY DEFERRED", ""], "23503"),
+        (["ON DELETE RESTRICT DEFERRABLE INITIALLY DEFERRED"], "23503"),
+    ],
+)
+def test_a_delete_is_a_violation_only_if_postgres_checks_a_key_at_once(database, keys, sqlstate):
+    with psycopg.connect(database.dsn) as connection:
+        connection.autocommit = True
+        connection.execute("CREATE TABLE t (id int PRIMARY KEY)")
+        for number, key in enumerate(keys):
+            connection.execute(f"CREATE TABLE r{number} (t int REFERENCES t {key})")
+        connection.execute("INSERT INTO t VALUES (1)")
+        with pytest.raises(psycopg.Error) as raised, connection.transaction():
+            connection.execute("DELETE FROM t")
+        assert raised.value.sqlstate == sqlstate
+
+
+def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):
+    with psycopg.connect(database.dsn, autocommit=True) as connection:
+        connection.execute("CREATE TABLE t (id int PRIMARY KEY)")
+        for statement, sqlstate, remedy in (
+            ("ALTER TABLE t RENAME TO u", "0A000", "db_table"),
+            ("ALTER TABLE t RENAME CONSTRAINT t_pkey TO k", "0A000", "db_table"),
+            ("ALTER INDEX IF EXISTS t_pkey RENAME TO k", "0A000", "db_table"),
+            ("CREATE SEQUENCE s", "0A000", "GenerationType.IDENTITY"),
+            ("SELECT nextval('s')", "0A000", "GenerationType.IDENTITY"),
+            ("SELECT pg_catalog.pg_advisory_lock(1)", "42883", "x-lock-strategy"),
+            ("SELECT pg_try_advisory_xact_lock(1, 2)", "42883", "FlywayOnStele"),
+        ):
+            with pytest.raises(psycopg.Error) as raised:
+                connection.execute(statement)
+            assert raised.value.sqlstate == sqlstate
+            assert remedy in raised.value.diag.message_primary
