@@ -77,6 +77,10 @@ WRITTEN = [
         "SELECT k.* FROM pg_index, unnest(indkey) WITH ORDINALITY k(a, n) WHERE indrelid = <transfers> ORDER BY 1, 2"
     ],
     [
+        "SELECT k.* FROM pg_constraint, unnest(confkey, conkey, '{a,b,c}'::text[]) WITH ORDINALITY k(f) WHERE conrelid = <transfers>"
+    ],
+    ["SELECT k.* FROM pg_index, unnest(indkey, indoption) k(a, b) WHERE indrelid = <transfers>"],
+    [
         "SELECT typname, typtype, typinput, typoutput, typreceive, typsend, typsend != 0, '0' = typsend "
         "FROM pg_type WHERE typname = ANY($1)",
         f"{{{','.join(TYPES)}}}",

@@ -17,7 +17,7 @@ from stele.gateway.catalogue.expressions import (
     only,
     title,
 )
-from stele.gateway.catalogue.functions import SETS
+from stele.gateway.catalogue.functions import SETS, call
 from stele.gateway.catalogue.messages import CatalogueError
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.rows import Rows
@@ -258,17 +258,23 @@ class Queries(Expressions):
         name = heading(function)
         if name == "pg_get_keywords":
             return name, self._stored(name)
-        value = self.value(function, names)
-        alias = node.args.get("alias")
-        sql, columns = f"(SELECT {value.sql} AS c0)", [(name_of(alias and alias.this) or name, value.type)]
-        if value.type.startswith(RECORD):
+        if name == "unnest" and len(function.expressions) > 1:
+            # DuckDB, too, pads the shorter arrays with nulls.
+            values = [call(self.rows, name, [self.value(each, names)]) for each in function.expressions]
+            columns = [(name, each.type) for each in values]
+        else:
+            values, alias = [self.value(function, names)], node.args.get("alias")
+            columns = [(name_of(alias and alias.this) or name, values[0].type)]
+        sql = f"(SELECT {_projection(values)})"
+        if values[0].type.startswith(RECORD):
             sql = f"(SELECT pairs.c0.x AS c0, pairs.c0.n::INTEGER AS c1 FROM {sql} AS pairs)"  # noqa: S608
-            columns = [("x", value.type.removeprefix(RECORD)), ("n", "int4")]
+            columns = [("x", values[0].type.removeprefix(RECORD)), ("n", "int4")]
         if counter := function.args.get("offset") or node.args.get("ordinality"):
             if name not in SETS:
                 raise unsupported(f"{name} WITH ORDINALITY")
-            items = value.sql.removeprefix("unnest")
-            sql = f"(SELECT {value.sql} AS c0, unnest(range(1, len{items} + 1)) AS c1)"
+            lengths = ", ".join(f"len{each.sql.removeprefix('unnest')}" for each in values)
+            numbers = Value(f"unnest(range(1, greatest({lengths}) + 1))", "int8")
+            sql = f"(SELECT {_projection([*values, numbers])})"
             columns.append(("ordinality" if counter is True else name_of(counter), "int8"))
         return name, Query(sql, columns)
 
