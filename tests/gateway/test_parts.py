@@ -6,6 +6,7 @@ import pytest
 from stele.client.queries.postgres import Statement
 from stele.gateway.parts import parts_of
 from tests.gateway.conftest import running_gateway
+from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
 
@@ -105,6 +106,22 @@ def test_an_insert_whose_parts_would_read_each_other_is_not_split():
     assert len(parts_of(Statement(values(1, 1001) + " ON CONFLICT (id) DO NOTHING"))) == 2
     for rest in (", ((SELECT max(id) FROM t), '')", " LIMIT 5", " UNION VALUES (0, '')", " ORDER BY 1"):
         assert parts_of(Statement(values(1, 1001) + rest)) == []
+
+
+def test_the_arrays_of_djangos_bulk_create_are_split(parts, postgres):  # noqa: F811
+    insert = 'INSERT INTO "t" ("id", "v") SELECT * FROM UNNEST((%s)::integer[], (%s)::varchar[]) RETURNING *'
+    given = [list(range(2_001)), [None, "NULL", "", "{a, 'b' \\ \"c\"} $1"] * 300]
+    postgres.sql("CREATE TABLE t (id int PRIMARY KEY, v text)")
+    cursor = psycopg.ClientCursor(parts)
+    assert cursor.execute(insert, given).fetchall() == postgres.sql(insert, given)
+    text = cursor.mogrify(insert, given)
+    for old, new in (
+        ("RETURNING *", "LIMIT 5"),
+        ("RETURNING *", "RETURNING (SELECT count(*) FROM t)"),
+        ("integer[]", "integer[] || ARRAY[1]"),
+        ("{0,", "{0,,"),
+    ):
+        assert parts_of(Statement(text.replace(old, new))) == []
 
 
 def test_a_conflict_after_a_part_is_not_safe_to_retry(parts, other):

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from itertools import pairwise
 
 from stele.client.errors import counted
 from stele.client.queries.postgres import Statement
 from stele.gateway.errors import Refusal
 from stele.gateway.settings import COMMIT_IN_PARTS
-from stele.query.postgres import syntax
-from stele.query.postgres.tokens import spans
+from stele.query.postgres import arrays, syntax
+from stele.query.postgres.sqlstates import Failed, Invalid
+from stele.query.postgres.tokens import spans, tokenize
 from stele.query.postgres.write_parser import Insert
 from stele.wire.postgres import OUTCOME_UNKNOWN, SERIALIZATION_FAILURE
 
@@ -26,6 +29,13 @@ _RETRIED = (SERIALIZATION_FAILURE, "57P03")
 
 _OF_QUERIES = ("select", "table", "order", "limit", "offset", "fetch", "union", "intersect", "except")
 """Keywords that prevent splitting an INSERT: its parts would not give the same rows as the whole."""
+
+_CAST = r"(:: (\w+ )+\[ \] )"
+_BULK_CREATE = re.compile(
+    rf"insert into \S+ \( [^()]+ \) select \* from unnest \( (\( ' {_CAST}?\) {_CAST}(, )?)+\) "
+    r"((on conflict|returning) ((?!select|table)[^'])*)?"  # noqa: S608
+)
+"""The tokens of Django's INSERT of constant arrays, with each string and quoted name reduced to its quote."""
 
 _VERBS = {"INSERT": "inserted", "UPDATE": "updated", "DELETE": "deleted"}
 
@@ -93,9 +103,11 @@ class Tally:
 
 
 def parts_of(insert: Statement) -> list[Statement]:
-    """Split an INSERT whose VALUES exceed a transaction's row limit. Empty for other statements."""
+    """Split an INSERT whose given rows exceed a transaction's row limit. Empty for other statements."""
     text, depth, is_in_values = insert.text, 0, False
     starts, ends = list[int](), list[int]()
+    if ") SELECT * FROM UNNEST((" in text and (parts := _parts_of_arrays(insert)):
+        return parts
     if text.count("(") <= PART_ROWS_MAX:
         return []
     for kind, value, at, end in spans(text):
@@ -117,6 +129,26 @@ def parts_of(insert: Statement) -> list[Statement]:
         _with_text(insert, head + text[starts[first] : ends[first : first + step][-1]] + tail)
         for first in range(0, len(starts), step)
     ]
+
+
+def _parts_of_arrays(insert: Statement) -> list[Statement]:
+    try:
+        tokens = tokenize(insert.text)
+        shape = " ".join({"text": "'", "quoted": '"'}.get(each.kind, each.value) for each in tokens)
+        if not _BULK_CREATE.fullmatch(shape):
+            return []
+        columns = {each.at: list(arrays.elements(each.value)) for each in tokens if each.kind == "text"}
+    except (Failed, Invalid):
+        return []  # The node reports the mistake.
+
+    def part(first: int) -> Statement:
+        pieces = {each.at: insert.text[each.at : following.at] for each, following in pairwise(tokens)}
+        for at, column in columns.items():
+            pieces[at] = "'" + arrays.literal(column[first : first + PART_ROWS_MAX]).replace("'", "''") + "'"
+        return insert._replace(text="".join(pieces.values()))
+
+    rows = max(map(len, columns.values()))
+    return [part(first) for first in range(0, rows, PART_ROWS_MAX)] if rows > PART_ROWS_MAX else []
 
 
 def proposed_keys(upsert: Insert, columns: Sequence[str], parameters: Sequence[str | None]) -> set[object]:
