@@ -32,8 +32,8 @@ _OF_QUERIES = ("select", "table", "order", "limit", "offset", "fetch", "union", 
 
 _CAST = r"(:: (\w+ )+\[ \] )"
 _BULK_CREATE = re.compile(
-    rf"insert into \S+ \( [^()]+ \) select \* from unnest \( (\( ' {_CAST}?\) {_CAST}(, )?)+\) "
-    r"((on conflict|returning) ((?!select|table)[^'])*)?"  # noqa: S608
+    rf"insert into \S+ \( [^()]+ \) select \* from unnest \( (\( ' {_CAST}?\) {_CAST}(, )?)+\) "  # noqa: S608
+    r"((on conflict|returning) ((?!select|table)[^'])*)?"
 )
 """The tokens of Django's INSERT of constant arrays, with each string and quoted name reduced to its quote."""
 
