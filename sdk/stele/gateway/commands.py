@@ -8,8 +8,10 @@ from functools import partial
 
 from stele.gateway.binary import OIDS
 from stele.gateway.catalogue import Column
-from stele.gateway.errors import Refusal, unsupported
+from stele.gateway.cursors import free_transaction
+from stele.gateway.errors import NOT_SUPPORTED, Refusal, unsupported
 from stele.gateway.functions import selection_of
+from stele.gateway.parts import ADVICE
 from stele.gateway.prepared import Batch, Row
 from stele.gateway.session import Command, Session
 from stele.gateway.settings import ISOLATION_LEVELS, spelling
@@ -141,10 +143,12 @@ def _set(words: Words) -> Command:
         return _doing("SET", lambda session: session.transactions.set_modes(modes))
     if words.accept("session authorization default"):
         return _doing("SET")
+    if words.accept("constraints"):
+        return _set_constraints(words)
     is_local = words.accept("session", "local") == "local"
     if words.accept("role"):
         return _set_role(words)
-    if phrase := words.accept("authorization", "session authorization", "constraints"):
+    if phrase := words.accept("authorization", "session authorization"):
         raise unsupported(f"SET {phrase.upper()}")
     if alias := words.accept(*_SET_PHRASES):
         name = _SET_PHRASES[alias]
@@ -161,6 +165,34 @@ def _set(words: Words) -> Command:
             items.append(quote_ident(item) if name == "search_path" else item)
     text = ", ".join(items) if items else None
     return _doing("SET", lambda session: session.transactions.set(name, text, is_local=is_local))
+
+
+def _set_constraints(words: Words) -> Command:
+    """Deferred foreign keys are checked at a commit, so IMMEDIATE commits the transaction so far."""
+    names: list[str] = []
+    if not words.accept("all"):
+        while not names or words.accept(","):
+            words.accept("public .")
+            names.append(words.name())
+    is_immediate = words.expect("immediate", "deferred") == "immediate"
+
+    async def run(session: Session, _: Row) -> Batch:
+        transactions = session.transactions
+        if not session.settings.commits_in_parts:
+            raise Refusal(NOT_SUPPORTED, f"SET CONSTRAINTS is not supported: commit instead, or {ADVICE}")
+        transactions.check_takes_statements()
+        is_deferred = await session.constraints()
+        for name in names:
+            if name not in is_deferred:
+                raise Refusal("42704", f'constraint "{name}" does not exist')
+            if not (is_immediate or is_deferred[name]):
+                raise Refusal("42809", f'constraint "{name}" is not deferrable')
+        if is_immediate and transactions.writes and any(is_deferred[each] for each in names or is_deferred):
+            await free_transaction(session)
+            await transactions.commit_part()
+        return Batch(tag="SET CONSTRAINTS")
+
+    return Command(run)
 
 
 def _set_role(words: Words) -> Command:

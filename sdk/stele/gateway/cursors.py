@@ -141,6 +141,13 @@ def _in_zone(rows: list[Row], columns: Columns, zone: str) -> list[Row]:
     return [*changed]
 
 
+async def free_transaction(session: Session) -> None:
+    """Buffer the unread rows of the transaction's open queries, so that the next statement can run."""
+    for each in session.registry.unread_portals():
+        if each.is_in_transaction:
+            await read_ahead(each, session.registry.memory, must_end=True)
+
+
 async def read_ahead(portal: Portal, memory: Account, *, must_end: bool) -> None:
     """Read the portal's remaining rows into memory, while they fit. An error is queued after the rows.
 

@@ -15,7 +15,7 @@ from functools import partial
 
 from stele.client.errors import SteleError, counted
 from stele.client.queries.postgres import Part, Statement
-from stele.gateway import cursors, search_path
+from stele.gateway import column_fills, cursors, search_path, truncation
 from stele.gateway.binary import OIDS, TYPE_NAMES
 from stele.gateway.catalogue import Answer, Catalogue, CatalogueError, Column, Scope, is_catalogue_query
 from stele.gateway.commands import command_of
@@ -75,6 +75,8 @@ class Executor:
                 text, lambda at: self.prepare(text[at:], offset + at, oids)
             )
             prepared.parameter_oids = prepared.of_cursor.query.parameter_oids
+        elif word == "TRUNCATE":
+            prepared.columns = ()
         elif word in ("FETCH", "MOVE"):
             prepared.of_cursor = cursors.fetch_of(text)
         elif command is None:
@@ -92,7 +94,9 @@ class Executor:
             if command_of(text) or (first_word(text) in ("FETCH", "MOVE") and cursors.fetch_of(text)):
                 return
             prepared.is_of_catalogue = is_catalogue_query(text)
-            if prepared.is_of_catalogue or first_word(text) in DEFINING:  # Their parsers need the tables.
+            if first_word(text) == "TRUNCATE":
+                truncation.parse(text, offset)
+            elif prepared.is_of_catalogue or first_word(text) in DEFINING:  # Their parsers need the tables.
                 await self.describe(prepared)
             else:
                 _syntax(prepared)
@@ -184,6 +188,13 @@ class Executor:
                     yield batch
         elif (answer := await self._of_catalogue(prepared, portal.parameters)) is not None:
             yield Batch(tuple(answer.columns), answer.rows, "SELECT")
+        elif first_word(prepared.text) == "TRUNCATE":
+            deletes = await truncation.deletes_of(
+                self._session, truncation.parse(prepared.text, prepared.offset)
+            )
+            await self.begin_write("TRUNCATE TABLE")
+            await transactions.write_together([*map(Statement, deletes)])
+            yield Batch(tag="TRUNCATE TABLE")
         elif may_change(prepared.text):
             yield self._batch(await self._write(portal, is_alone=is_alone))
         else:
@@ -200,7 +211,7 @@ class Executor:
             raise Refusal("25006", "cannot execute SELECT FOR UPDATE or FOR SHARE in a read-only transaction")
         portal.sent, portal.is_cosigned = statement, is_cosigned
         if not is_alone:
-            await self._free_transaction()
+            await cursors.free_transaction(self._session)
             await transactions.fix_time()
             portal.is_in_transaction = True
         if is_cosigned and is_alone:
@@ -227,7 +238,7 @@ class Executor:
         """
         if self._settings["transaction_read_only"] == "on":
             raise Refusal("25006", f"cannot execute {command} in a read-only transaction")
-        await self._free_transaction()
+        await cursors.free_transaction(self._session)
         if not is_whole:
             await self._transactions.fix_time()
         for each in self._session.registry.unread_portals():
@@ -235,17 +246,15 @@ class Executor:
                 each.batches = self._run(each, is_last=False)
                 await cursors.read_ahead(each, self._session.registry.memory, must_end=True)
 
-    async def _free_transaction(self) -> None:
-        """Buffer the unread rows of the transaction's open queries, so that the next statement can run."""
-        for each in self._session.registry.unread_portals():
-            if each.is_in_transaction:
-                await cursors.read_ahead(each, self._session.registry.memory, must_end=True)
-
     async def _write(self, portal: Portal, *, is_alone: bool) -> Part:
         statement = self._statement(portal.statement, portal.parameters)
         command, in_parts = first_word(statement.text), self._settings.commits_in_parts
         if self._settings[COSIGNED] == "on" and _returns_stored_rows(portal.statement):
             raise Refusal(NOT_SUPPORTED, "RETURNING cannot be cosigned: commit, and then SELECT the rows")
+        if command == "ALTER" and in_parts:
+            await self.begin_write(command, is_whole=is_alone)
+            if (part := await column_fills.add_columns(self._session, statement)) is not None:
+                return part
         parts = parts_of(statement) if command == "INSERT" and in_parts else []
         await self.begin_write(command, is_whole=is_alone and not parts)
         if parts:
@@ -253,6 +262,9 @@ class Executor:
         try:
             return await self._write_whole(portal, statement, is_alone=is_alone)
         except SteleError as error:
+            may_fill = command == "UPDATE" and in_parts and error.slug == "query-too-large"
+            if may_fill and (part := await column_fills.fill_nulls(self._session, statement)) is not None:
+                return part
             if command == "INSERT" and error.slug == "query-too-large" and parts_of(statement):
                 detail = f"the INSERT has more rows than a transaction takes: split it, or {ADVICE}"
                 raise Refusal(LIMIT_EXCEEDED, detail) from error

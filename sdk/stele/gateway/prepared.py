@@ -73,7 +73,7 @@ class Prepared:
     @property
     def is_query(self) -> bool:
         """Whether it reads the ledger or the catalogue."""
-        is_own = self.command or self.of_cursor or first_word(self.text) in ("", "COPY")
+        is_own = self.command or self.of_cursor or first_word(self.text) in ("", "COPY", "TRUNCATE")
         return not is_own and not may_change(self.text)
 
     @property

@@ -17,7 +17,9 @@ from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Columns, Row, StatementRegistry
 from stele.gateway.settings import COSIGNED, Settings
 from stele.gateway.transactions import Transactions
+from stele.query.postgres.key_names import key_name, noted_names
 from stele.rules.keys import key_fields
+from stele.wire.ledgers import TableInfo
 
 _PING_TIMEOUT_S = 2.0
 
@@ -66,6 +68,22 @@ class Session:
             with suppress(TimeoutError, Unavailable):  # A new connection would not help in an outage.
                 async with asyncio.timeout(_PING_TIMEOUT_S):
                     await self.statements.check_token()
+
+    async def tables(self) -> dict[str, TableInfo]:
+        """The active tables, by name."""
+        return {each.name: each for each in await self.ledger.tables() if each.state == "active"}
+
+    async def constraints(self) -> dict[str, bool]:
+        """Whether each constraint of the ledger's tables is deferred, by name."""
+        found: dict[str, bool] = {}
+        deferred: set[str] = set()
+        for table in (await self.tables()).values():
+            if (declared := table.declaration) is not None:
+                names = [each.name for each in declared.checks] + [each.name for each in declared.references]
+                names += [key_name(table.name, declared), *noted_names(declared, "unique")]
+                found |= dict.fromkeys(names, False)
+                deferred |= noted_names(declared, "deferred")
+        return found | dict.fromkeys(deferred, True)
 
     async def receipt(self, table: str, key: str, version: int | None) -> str:
         if self.transactions.writes:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from pygwire import TransactionStatus
 
@@ -176,7 +176,7 @@ class Transactions:
         """
         is_full = self._uncommitted.counts["INSERT"] >= PART_ROWS_MAX
         if is_full and self._settings.commits_in_parts and first_word(statement.text) == "INSERT":
-            await self._commit_part()  # An attempt that fails would use up numbers of identity columns.
+            await self.commit_part()  # An attempt that fails would use up numbers of identity columns.
         had_statements = self._open is not None
         try:
             return await self._write(statement)
@@ -188,10 +188,16 @@ class Transactions:
             if not self._settings.commits_in_parts:
                 raise Refusal(LIMIT_EXCEEDED, f"{error}; split the transaction, or {ADVICE}") from error
             try:
-                await self._commit_part()
+                await self.commit_part()
             except TransactionEnded:  # Older nodes end a transaction that is full.
                 raise error from None
             return await self._write(statement)
+
+    async def write_together(self, statements: Sequence[Statement]) -> None:
+        """Run write statements that no part's end may separate."""
+        await self.write(statements[0])
+        for each in statements[1:]:
+            await self._write(each)
 
     async def _write(self, statement: Statement) -> Part:
         number = self._savepoints.number_to_set(self._written)
@@ -203,7 +209,7 @@ class Transactions:
 
     async def write_part(self, statement: Statement) -> Part:
         """Commit the transaction so far, and then this statement by itself. For stele.commit_in_parts."""
-        await self._commit_part()
+        await self.commit_part()
         with self._cancellation.committing_part():
             [part] = [each async for each in self._statements.run(statement)]
             written = Tally()
@@ -211,7 +217,17 @@ class Transactions:
             self._note_committed(written, is_notable=first_word(statement.text) in DEFINING)
         return part
 
-    async def _commit_part(self) -> None:
+    async def update_part(self, update: Callable[[], Awaitable[int]]) -> int:
+        """As `write_part`, for a function that commits updates and returns their number."""
+        await self.commit_part()
+        with self._cancellation.committing_part():
+            count, written = await update(), Tally()
+            written.note(f"UPDATE {count}")
+            self._note_committed(written, is_notable=False)
+        return count
+
+    async def commit_part(self) -> None:
+        """Commit the transaction so far. For stele.commit_in_parts."""
         ended, self._open = self._open, None
         written, self._uncommitted = self._uncommitted, Tally()
         if ended is None:

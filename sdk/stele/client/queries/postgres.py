@@ -142,6 +142,11 @@ class PostgresStatements:
         """Raise Unauthenticated if the token has expired or was revoked."""
         await self._session.whoami()
 
+    async def principal(self) -> str:
+        """The value of current_user."""
+        [[name]] = [row async for part in self.run(Statement("SELECT current_user")) for row in part.rows]
+        return str(name)
+
     async def describe(
         self, text: str, parameter_types: Sequence[str | None] = (), *, time_zone: str = DEFAULT_ZONE
     ) -> Description:

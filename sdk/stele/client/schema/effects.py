@@ -51,7 +51,7 @@ def index_text(table: str, index: IndexInfo | CreateIndex) -> str:
 def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:
     """Predict a DDL statement's schema changes, in order. `tables` are those of block `seq`."""
     try:
-        effects = _of_postgres(step.text, tables) if step.is_postgres else _of_partiql(step.text, tables)
+        effects = postgres_effects(step.text, tables) if step.is_postgres else _of_partiql(step.text, tables)
     except QueryInvalid:
         return []  # The node will refuse the statement, and say why.
     # A later Redeclare only notes unique constraints, which `has_happened` does not compare.
@@ -62,7 +62,8 @@ def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:
     ]
 
 
-def _of_postgres(text: str, tables: Tables) -> list[Effect]:
+def postgres_effects(text: str, tables: Tables, time_zone: str = "UTC") -> list[Effect]:
+    """The steps of a DDL statement in PostgreSQL's dialect. Raises QueryInvalid."""
     known = []
     for name, table in tables.items():
         indexes = [
@@ -71,7 +72,7 @@ def _of_postgres(text: str, tables: Tables) -> list[Effect]:
             if each.state == "ready"
         ]
         known.append(Table(name, tuple(indexes), declaration=table.declaration))
-    with zones.planning_in("UTC"):
+    with zones.planning_in(time_zone):
         return [*definition(text, known)[0].steps]
 
 

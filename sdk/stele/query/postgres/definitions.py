@@ -38,7 +38,7 @@ _TEXTS = ("text", "varchar")
 
 def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
     """Parse CREATE, ALTER or DROP into (schema changes to run, command tag). Raises QueryInvalid."""
-    parser = _Parser(text, tables)
+    parser = DefinitionParser(text, tables)
     steps, tag = parser.statement()
     parser.finish()
     return SchemaSteps(tuple(steps), tuple(parser.warnings), parser.ignored), tag
@@ -58,7 +58,7 @@ def check_syntax(text: str) -> None:
             raise
 
 
-class _Parser(IdentityParser):
+class DefinitionParser(IdentityParser):
     def __init__(self, text: str, tables: Iterable[Table]) -> None:
         super().__init__(text)
         self._tables = {each.name: each for each in tables if not each.is_dropped}
@@ -463,7 +463,7 @@ class _AnyTable(TableDraft):
         return []
 
 
-class _SyntaxParser(_Parser):
+class _SyntaxParser(DefinitionParser):
     def unsupported(self, what: str, at: int | None = None, advice: str = "") -> QueryInvalid:
         error = super().unsupported(what, at, advice)
         return Unparsable(str(error), error.at)

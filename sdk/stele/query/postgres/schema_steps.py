@@ -11,6 +11,7 @@ from stele.query.errors import QueryInvalid
 from stele.query.postgres.identity import has_identity
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
+from stele.rules.conditions import terms_of
 from stele.rules.declaration import Check, Condition, Declaration, Field, field_named, quoted
 from stele.rules.keys import RULE as KEY_RULE
 
@@ -18,6 +19,8 @@ ABSENT = "$absent"
 """The name of ALTER TABLE's temporary check that no existing document has a value for a new column."""
 EMPTY = "$empty"
 """The name of ALTER TABLE's temporary check that a table is empty when it gets a column with a default."""
+FILLING = "stele_filling_"
+"""The start of the name of a check that marks new columns whose default the gateway is still filling in."""
 _KEPT = "$kept"
 """The name of a temporary CHECK constraint, which ensures that the columns being dropped hold no values.
 
@@ -32,8 +35,9 @@ _REFUSALS = {
     ),
     EMPTY: (
         NOT_SUPPORTED,
-        "existing rows cannot get the default of a new column: add the column without it, UPDATE the rows, "
-        "and then SET DEFAULT",
+        "existing rows cannot get the default of a new column in one transaction: SET stele.commit_in_parts "
+        "= on in a gateway's session that may read and write the table; or add the column without its "
+        "default, UPDATE the rows, and then SET DEFAULT",
     ),
     KEY_RULE: (
         NOT_SUPPORTED,
@@ -47,6 +51,10 @@ _REFUSALS = {
     ),
 }
 """SQLSTATEs and messages, by the rule that an existing document breaks."""
+
+
+def columns_of(condition: Condition) -> set[str]:
+    return {each.path[0] for each in terms_of(condition) if each.path}
 
 
 def without_documents(rule: str, field: Field) -> Declaration:

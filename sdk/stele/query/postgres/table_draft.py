@@ -20,9 +20,11 @@ from stele.query.postgres.key_names import NO_ACTIONS, key_name, noted_names
 from stele.query.postgres.schema_steps import (
     ABSENT,
     EMPTY,
+    FILLING,
     Redeclare,
     Restart,
     Step,
+    columns_of,
     without_documents,
     without_values,
 )
@@ -30,8 +32,7 @@ from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRON
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.types import INTEGERS, Type, field_of, of_field
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, Table, path_of
-from stele.rules.conditions import terms_of
-from stele.rules.declaration import Check, Condition, Declaration, Field, Reference, folded, quoted
+from stele.rules.declaration import Check, Declaration, Field, Reference, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.field_notes import NoteName
@@ -195,7 +196,7 @@ class TableDraft:
             raise unsupported("dropping the only column, or a column of the primary key,", name.at)
         self.change(
             fields=tuple([each for each in declared.fields if each is not field]),
-            checks=tuple([each for each in declared.checks if name.text not in _columns(each.condition)]),
+            checks=tuple([each for each in declared.checks if name.text not in columns_of(each.condition)]),
             references=tuple(
                 [each for each in declared.references if all(path[0] != name.text for path in each.fields)]
             ),
@@ -236,7 +237,7 @@ class TableDraft:
 
     def add_check(self, name: Identifier | None, node: syntax.Node, warn: Callable[[str], None]) -> None:
         condition = condition_of(node, self.table.name, self.declared.fields, warn)
-        columns = _columns(condition)
+        columns = columns_of(condition)
         check = Check(self._constraint_name(name, columns if len(columns) == 1 else (), "check"), condition)
         for each in (self.table.declaration or Declaration()).checks:
             if each.condition == condition and each in self.declared.checks:
@@ -418,16 +419,15 @@ def _checked(field: Field, at: int) -> Field:
     return field
 
 
-def _columns(condition: Condition) -> set[str]:
-    return {each.path[0] for each in terms_of(condition) if each.path}
-
-
 def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
     """The schema that existing documents must satisfy before columns are added.
 
-    No document may already have a value in a new column. A new column with a default needs an empty table.
+    No document may already have a value in a new column. A new column with a default needs an empty table,
+    unless the gateway fills it.
     """
-    if any(each.plain_default for each in added):
+    markers = [each.condition for each in declared.checks if each.name.startswith(FILLING)]
+    filled = {name for each in markers for name in columns_of(each)}
+    if any(each.plain_default and each.name not in filled for each in added):
         return without_documents(EMPTY, added[0])
     absent = [without_values(ABSENT, added)] if added else []
     return replace(declared, checks=(*absent, *declared.checks))
