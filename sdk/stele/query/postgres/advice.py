@@ -20,6 +20,6 @@ SEQUENCES = (
 )
 ADVISORY_LOCKS = (
     "Stele has no advisory locks, so lock by inserting a row with a primary key "
-    "(golang-migrate: a URL with pgx4:// and x-lock-strategy=table; "
+    "(golang-migrate: the URL pgx4://…?x-lock-strategy=table&stele.commit_in_parts=on; "
     "Flyway: the class FlywayOnStele from Stele's examples/spring-payments)"
 )
