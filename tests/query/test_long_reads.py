@@ -69,6 +69,7 @@ def plainly(driver, text, **options):
         stack.enter_context(patch.object(selection, "used_fields", lambda *_: {}))
         stack.enter_context(patch.object(selection, "accumulator_of", lambda *_: None))
         stack.enter_context(patch.object(sorting, "_limits", lambda *_: {}))
+        stack.enter_context(patch.object(sorting, "_TWO_PASSES_OFFSET_MIN", 1 << 30))
         stack.enter_context(patch.object(table_reader, "LONG_READ_DOCUMENTS", 1 << 30))
         return ask(driver, text, **options)
 
@@ -81,6 +82,7 @@ def _small_steps(monkeypatch):
     monkeypatch.setattr(limits, "QUERY_PAGE_ROWS", 7)
     monkeypatch.setattr(grouping, "COLLECTED_ROWS_OF_GROUP_MAX", 2)
     monkeypatch.setattr(sorting, "_SORTED_AT_ONCE", 2)
+    monkeypatch.setattr(sorting, "_TWO_PASSES_OFFSET_MIN", 1)
 
 
 def event(dice, number):
@@ -162,6 +164,8 @@ OF_DOCUMENTS = [
     "SELECT n FROM {} ORDER BY price DESC NULLS LAST, loose LIMIT 3",
     "SELECT n FROM {} ORDER BY price, n DESC LIMIT 3",
     "SELECT n FROM {} ORDER BY loose LIMIT 30",
+    "SELECT n FROM {} ORDER BY loose DESC, kind NULLS FIRST LIMIT 9 OFFSET 40",
+    "SELECT n FROM {} ORDER BY kind LIMIT 3 OFFSET 500",
     "SELECT due AS d FROM {} ORDER BY d DESC, seen LIMIT 6",
     "SELECT 100 / (n - 77) FROM {} ORDER BY n LIMIT 2",
     "SELECT n, RANK() OVER (PARTITION BY kind ORDER BY seen) FROM {} WHERE n > 90",
@@ -188,6 +192,8 @@ IN_POSTGRES = [
     "SELECT kind, count(*), sum(amount), avg(amount), sum(ratio), avg(ratio), min(seen) FROM e GROUP BY kind",
     "SELECT sum(ratio::real), sum(seen - due), max(amount), bool_and(n > 0) FROM e WHERE n > 3",
     "SELECT * FROM e ORDER BY amount DESC NULLS LAST LIMIT 5",
+    "SELECT * FROM e ORDER BY kind DESC LIMIT 30 OFFSET 20",
+    "SELECT * FROM e a JOIN e b ON b.n = a.n ORDER BY a.due, b.amount DESC LIMIT 30 OFFSET 100",
     "SELECT data ->> 'loose', count(*) FROM u GROUP BY 1",
     "SELECT data ->> 'inner', data ->> 'price' FROM u WHERE data ->> 'kind' = 'k1'",
     "SELECT data ->> 'n' FROM u GROUP BY data",
@@ -281,6 +287,20 @@ def test_a_group_does_not_keep_its_values(monkeypatch):
     tracemalloc.stop()
     assert sum(each["_1"] for each in rows) == sum(range(20_001))
     assert peak_size_bytes < 200_000
+
+
+def test_a_late_page_does_not_keep_the_skipped_rows():
+    class Documents(list):
+        def __iter__(self):
+            return ({"n": n, "text": f"{n:10000}"} for n in range(2_000))
+
+    planned = plan("SELECT n, text FROM t ORDER BY n DESC LIMIT 2 OFFSET 1997", ["t"])
+    tracemalloc.start()
+    rows = [*planned.rows({"t": Documents()})]
+    _, peak_size_bytes = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert [each["n"] for each in rows] == [2, 1]
+    assert peak_size_bytes < 2_000_000
 
 
 @pytest.mark.parametrize(

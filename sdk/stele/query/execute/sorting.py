@@ -9,7 +9,7 @@ from operator import gt, lt
 from typing import Any
 
 from stele.format.limits import INTEGER_MAX
-from stele.query.execute.run import Evaluate, Row, Rows
+from stele.query.execute.run import Evaluate, Row, Rows, Values
 from stele.query.execute.type_warnings import TypeWarning
 from stele.query.syntax.tree import Sort
 from stele.query.values.decimals import DeclaredDecimal, digits_of, is_numeric
@@ -20,10 +20,14 @@ from stele.query.values.order import NUMBER, TEXT, Key, order_key, sort_key
 Keyed = tuple[list[Any], Any]
 """An item to sort, as (its sort keys, the item)."""
 
+Bounds = Callable[[Row], tuple[int, int | None]]
+
 _ABSENT_KEY = order_key(None)
 
 _SORTED_AT_ONCE = 1_000
 """Rows to collect before dropping those beyond LIMIT."""
+
+_TWO_PASSES_OFFSET_MIN = 200_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +93,33 @@ def ordered(
     end: int | None,
 ) -> list[Any]:
     """Sort rows by `keys`, and return the first `end` values. Memory is proportional to `end`."""
+    return [each for _, each in _keyed_in_order(rows, value, keys, order, end)]
+
+
+def paged(
+    rows: Rows, value: Evaluate, keys: Sequence[SortKey], order: Sequence[Sort], bounds: Bounds
+) -> Values:
+    """Sort as `ordered`, but the values that OFFSET skips may be None.
+
+    With a large OFFSET, a first pass sorts only the keys, which take much less memory than the rows.
+    """
+
+    def values(row: Row) -> list[Value]:
+        start, end = bounds(row)
+        if start < _TWO_PASSES_OFFSET_MIN or end is None:
+            return ordered(rows(row), value, keys, order, end)
+        found = [own for own, _ in _keyed_in_order(rows(row), lambda _: None, keys, order, end)]
+        wanted = set(map(tuple, found[start:]))
+        skipped = found.index(found[start]) if wanted else 0  # Skipped rows may tie with the first one.
+        page = (each for each in rows(row) if tuple([by.key(by(each)) for by in keys]) in wanted)
+        return [None] * skipped + ordered(page, value, keys, order, end - skipped)
+
+    return values
+
+
+def _keyed_in_order(
+    rows: Iterable[Any], value: Evaluate, keys: Sequence[Evaluate], order: Sequence[Sort], end: int | None
+) -> list[Keyed]:
     sorts = [each if isinstance(each, SortKey) else SortKey(each) for each in keys]
     first, later = sorts[0].value, [by.value for by in sorts[1:]]
     is_behind = lt if order[0].descending else gt
@@ -117,7 +148,7 @@ def ordered(
     if len(found) > 1:
         sort(found, order)
         check_order(found, sorts, each)
-    return [each for _, each in found[:end]]
+    return found[:end]
 
 
 def _limits(rows: Sequence[Keyed], keys: Sequence[SortKey]) -> dict[type, Any]:

@@ -18,7 +18,7 @@ from stele.query.execute.grouping import Aggregation, Grouping, accumulator_of
 from stele.query.execute.recursion import levels
 from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_run
 from stele.query.execute.sets import alike_rows, combine, row_key
-from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
+from stele.query.execute.sorting import ROWS_MAX, Bounds, ordered, paged, with_order_check
 from stele.query.execute.type_warnings import clearing_suspects
 from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
@@ -66,8 +66,6 @@ from stele.query.values.order import Key, order_key, unique
 from stele.query.values.projection import complete
 from stele.query.values.static_types import ANY, coercion
 from stele.query.values.wrong_types import check_one_type
-
-_Bounds = Callable[[Row], tuple[int, int | None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -277,9 +275,11 @@ class QueryPlanner:
         sorts = [self.compiler.sort_key(each.expression, inner) for each in order]
         if sorts and not is_ordered:
             self.steps.sort(node.order, keeps_all=node.limit is None or node.distinct)
-        if sorts_first:
-            rows = rows if is_ordered else _ordered(rows, lambda row: row, sorts, order, bounds)
-            values = _valued(_completed(rows, scope.width), value)
+        if sorts_first and bounds:
+            rows = rows if is_ordered else paged(rows, lambda row: row, sorts, order, bounds)
+            return Query(_valued(_completed(_between(rows, bounds), scope.width), value), is_ordered=True)
+        if sorts and not is_ordered and bounds and not node.distinct and only_reads(node.columns):
+            values = paged(rows, value, sorts, order, bounds)
         elif sorts and not is_ordered:
             values = _ordered(rows, value, sorts, order, None if node.distinct else bounds)
         elif self.dialect.refuses_wrong_types:
@@ -343,7 +343,7 @@ class QueryPlanner:
 
         return bound, scope
 
-    def _bounds(self, node: Select | SetOperation, scope: Scope) -> _Bounds | None:
+    def _bounds(self, node: Select | SetOperation, scope: Scope) -> Bounds | None:
         """Compile OFFSET and LIMIT to a function that returns the start and stop of a slice."""
         if node.limit is None and node.offset is None:
             return None
@@ -636,12 +636,12 @@ def _distinct(values: Values, key: Key) -> Values:
     return lambda row: unique(values(row), key)
 
 
-def _between(values: Values, bounds: _Bounds | None) -> Values:
+def _between(values: Values, bounds: Bounds | None) -> Values:
     return values if bounds is None else lambda row: islice(values(row), *bounds(row))
 
 
 def _ordered(
-    rows: Rows, value: Evaluate, keys: Sequence[Evaluate], order: Sequence[Sort], bounds: _Bounds | None
+    rows: Rows, value: Evaluate, keys: Sequence[Evaluate], order: Sequence[Sort], bounds: Bounds | None
 ) -> Values:
     """Sort in memory, keeping little more than the rows that `bounds` needs."""
     return lambda row: ordered(rows(row), value, keys, order, None if bounds is None else bounds(row)[1])
