@@ -75,8 +75,10 @@ def table(rows, definition="id int PRIMARY KEY, v text"):
     return f"CREATE TABLE t ({definition}); INSERT INTO t VALUES {values}"
 
 
-def head(ledger):
-    return ledger.table("t").read_seq
+def state(ledger):
+    """The schemas and the number of revisions. Unlike the newest block, they do not change with a seal."""
+    [revisions] = ledger.query("SELECT VALUE COUNT(*) FROM changes(0)")
+    return [(each.name, each.declaration) for each in ledger.tables()], revisions
 
 
 def interrupt_after_a_batch(connect, statement):
@@ -157,7 +159,7 @@ def test_rows_of_the_same_transaction_are_filled(both):
 
 def test_an_impossible_fill_changes_nothing(ours, ledger):
     ours.execute(f"{table(1_001)}; {PARENT}")
-    before = head(ledger)
+    before = state(ledger)
     for column, sqlstate in {
         "c int DEFAULT -1 CHECK (c >= 0)": "23514",
         "c int DEFAULT 999 CHECK (c <> id)": "23514",
@@ -170,24 +172,24 @@ def test_an_impossible_fill_changes_nothing(ours, ledger):
         "c int DEFAULT 1, ADD d int, ALTER d SET DEFAULT 2": "0A000",
         "c int DEFAULT 1, ALTER nothing SET NOT NULL": "42703",
     }.items():
-        assert (outcome(ours, f"ALTER TABLE t ADD {column}"), head(ledger)) == (sqlstate, before), column
+        assert (outcome(ours, f"ALTER TABLE t ADD {column}"), state(ledger)) == (sqlstate, before), column
     assert outcome(ours, "ALTER TABLE t ADD c int DEFAULT 1 NOT NULL REFERENCES parent") == "ALTER TABLE"
 
 
 @pytest.mark.parametrize("rule", ["write-once", "approvals"])
 def test_a_protected_table_is_neither_filled_nor_truncated(ours, ledger, rule):
-    ours.execute(
-        f"{table(1_001)}; ALTER TABLE t ADD c int; CREATE TABLE u (id int); INSERT INTO u VALUES (1)"
-    )
-    if rule == "write-once":
-        ours.execute("ALTER TABLE t SET (write_once = true)")
-    else:
-        approvers = (SigningKey("ada", Ed25519PrivateKey.generate()).verifier_key(),)
-        ledger.set_approval_rules("t", [ApprovalRule(each, 1, approvers) for each in ("put", "delete")])
-    before = head(ledger)
-    for statement in (FROZEN, "UPDATE t SET c = 0 WHERE c IS NULL", "TRUNCATE u, t"):
-        assert outcome(ours, f"INSERT INTO u VALUES (2); {statement}") in ("42501", "54000")
-        assert head(ledger) == before, statement
+    ours.execute(f"{table(1_001, 'id int, v text, c int')}; {PARENT}; INSERT INTO child VALUES (1, 1)")
+    ours.execute("CREATE TABLE u (id int)")
+    approvers = (SigningKey("ada", Ed25519PrivateKey.generate()).verifier_key(),)
+    for name in ("t", "child"):
+        if rule == "write-once":
+            ours.execute(f"ALTER TABLE {name} SET (write_once = true)")
+        else:
+            ledger.set_approval_rules(name, [ApprovalRule(each, 1, approvers) for each in ("put", "delete")])
+    before = state(ledger)
+    for statement in (FROZEN, "UPDATE t SET c = 0 WHERE c IS NULL", "TRUNCATE u, child"):
+        assert outcome(ours, f"INSERT INTO u VALUES (2); {statement}") == "42501"
+        assert state(ledger) == before, statement
 
 
 def test_a_hold_keeps_the_rows_through_a_fill_and_a_truncate(ours, ledger):
@@ -286,7 +288,7 @@ def test_truncate_is_that_of_postgres(both):
 
 def test_a_truncate_that_cannot_end_changes_nothing(ours, ledger):
     ours.execute(f"{table(1_001)}; {PARENT}; INSERT INTO child VALUES (1, 1); CREATE TABLE s (id serial)")
-    before = head(ledger)
+    before = state(ledger)
     for statement, sqlstates in {
         "t": ["54000"],
         "child, t": ["54000"],
@@ -294,7 +296,8 @@ def test_a_truncate_that_cannot_end_changes_nothing(ours, ledger):
         "child, s RESTART IDENTITY": ["0A000"],
     }.items():
         assert outcome(ours, f"INSERT INTO child VALUES (2, 1); TRUNCATE {statement}") in sqlstates
-        assert head(ledger) == before, statement
+        assert state(ledger) == before, statement
+    assert outcome(ours, "TRUNCATE child, s") == "TRUNCATE TABLE"
 
 
 def test_set_constraints_is_that_of_postgres(both):
