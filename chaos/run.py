@@ -39,6 +39,7 @@ from chaos.trials.approvals import Approvals
 from chaos.trials.balances import Balances
 from chaos.trials.consumers import Consumers
 from chaos.trials.files import Files
+from chaos.trials.fills import Fills
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
@@ -68,6 +69,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Balances,
     Consumers,
     Files,
+    Fills,
     Heavy,
     Imports,
     Indexes,

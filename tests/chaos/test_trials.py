@@ -18,6 +18,7 @@ from chaos.trials.approvals import Approvals
 from chaos.trials.balances import Balances
 from chaos.trials.consumers import Consumers
 from chaos.trials.files import Files
+from chaos.trials.fills import Fills
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
@@ -44,6 +45,7 @@ TRIALS: dict[type[Trial], str] = {
     Balances: "write_once_forgotten",
     Consumers: "stream_goes_on_too_late",
     Files: "chunks_forgotten",
+    Fills: "scan_lacks_last_document",
     Heavy: "",
     Imports: "import_forgets_a_document",
     Indexes: "index_lacks_documents",

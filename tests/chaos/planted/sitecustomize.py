@@ -278,6 +278,19 @@ def rollback_keeps_writes() -> None:
     Transaction.roll_back_to = lambda self, number: True  # type: ignore[method-assign]
 
 
+def scan_lacks_last_document() -> None:
+    """A page of a table's documents ends one too early."""
+    from storage.view import View
+
+    scan = View.scan
+
+    def shortened(self: Any, *arguments: Any, **options: Any) -> Any:
+        page = scan(self, *arguments, **options)
+        return page._replace(revisions=page.revisions[:-1])
+
+    View.scan = shortened  # type: ignore[method-assign]
+
+
 def task_left_over() -> None:
     """Every strong read leaves a task behind that waits for ever."""
     import asyncio
