@@ -211,8 +211,11 @@ class DefinitionParser(IdentityParser):
 
     def _alter_column(self, draft: TableDraft, name: Identifier) -> None:
         if self.take("TYPE") or self.take_all("SET", "DATA", "TYPE"):
-            draft.change_type(name, type_of(self.type_name()))
-            self._refuse("USING", "COLLATE")
+            draft.change_type(name, new := type_of(self.type_name()))
+            self._refuse("COLLATE")
+            # GORM and Django send the cast that the statement implies.
+            if (using := self.take("USING")) and not self._take_cast(name, new):
+                raise self.unsupported("USING other than a cast of the column to its new type", using.at)
             return
         if self.take("RESTART"):
             draft.identity(name)
@@ -234,6 +237,11 @@ class DefinitionParser(IdentityParser):
             draft.change_default(name, self._default() if verb == "SET" else "")
         else:
             raise self.unsupported("this change of a column")
+
+    def _take_cast(self, column: Identifier, type_: Type) -> bool:
+        if not self.next_is_name() or self.name().text != column.text or not self.take("::"):
+            return False
+        return type_of(self.type_name()) == type_ and (self.token.kind == "end" or self.next_is(",", ";"))
 
     def _alter_sequence(self) -> list[Step]:
         name = self.table_name()
