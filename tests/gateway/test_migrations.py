@@ -11,9 +11,15 @@ import psycopg
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.client import BlockingClient
+from stele.client import BlockingClient, Client
+from stele.client.queries.postgres import Statement
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
+from stele.gateway import backfill
+from stele.gateway.column_fills import add_columns
+from stele.gateway.memory import Account, Budget
+from stele.gateway.session import Session
+from stele.gateway.settings import Settings
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
@@ -81,16 +87,12 @@ def state(ledger):
     return [(each.name, each.declaration) for each in ledger.tables()], revisions
 
 
-def interrupt_after_a_batch(connect, statement):
-    """Leave a fill unfinished, by cancelling it as soon as it has committed its first rows."""
-    migrator, other = connect(), connect()
-    with ThreadPoolExecutor(1) as pool:
-        running = pool.submit(outcome, migrator, statement)
-        while not running.done() and outcome(other, "SELECT c IS NULL FROM t WHERE id = 1") != [(False,)]:
-            pass
-        migrator.cancel()
-        assert running.result() == "57014"
-    assert outcome(other, "SELECT count(*) > 0 FROM t WHERE c IS NULL") == [(True,)]
+def leave_unfinished(connection, statement):
+    """Let a fill of 1,000 rows fail at a late row, which has no room for another column."""
+    connection.execute(f"{table(1_000)}; UPDATE t SET v = repeat('x', 1048557) WHERE id = 997")
+    assert outcome(connection, statement) != "ALTER TABLE"
+    assert outcome(connection, "SELECT count(c) BETWEEN 1 AND 997 FROM t") == [(True,)]
+    connection.execute("UPDATE t SET v = '' WHERE id = 997")
 
 
 def test_defaults_of_every_type_are_those_of_postgres(both):
@@ -166,6 +168,9 @@ def test_an_impossible_fill_changes_nothing(ours, ledger):
         "c int DEFAULT 2 REFERENCES parent DEFERRABLE INITIALLY DEFERRED": "23503",
         "c int DEFAULT NULL::int NOT NULL": "23502",
         "c varchar(2) DEFAULT 'long'": "22001",
+        "c serial": "0A000",
+        "c jsonb DEFAULT 'null'": "0A000",
+        "c int DEFAULT 1 CHECK (c IS NOT NULL)": "0A000",
         "c int DEFAULT 1 UNIQUE": "0A000",
         "c int DEFAULT 1, ALTER c SET DEFAULT 2": "0A000",
         "c int DEFAULT 1, SET (write_once = true)": "0A000",
@@ -223,27 +228,52 @@ def test_a_fill_loses_no_write_beside_it(connect, ours):
     assert outcome(ours, "SELECT c, count(*), sum(n) FROM t GROUP BY 1") == [(7, 1_200 + rounds, rounds)]
 
 
-@pytest.mark.parametrize("again", ["'2026-01-01'", "'2027-01-01'"])
-def test_a_repeated_statement_continues_and_keeps_later_values(connect, ours, again):
-    ours.execute(table(3_000))
-    interrupt_after_a_batch(connect, "ALTER TABLE t ADD c date DEFAULT '2026-01-01'")
+async def test_a_value_that_is_written_after_the_scan_stays(database, ours, monkeypatch):
+    ours.execute(table(3))
+    pages_of = backfill.pages_of
+
+    async def outdated_pages(session, name):
+        async for page in pages_of(session, name):
+            ours.execute("UPDATE t SET c = NULL WHERE id = 1 AND v = 'v'; UPDATE t SET v = '' WHERE id = 1")
+            ours.execute("UPDATE t SET c = 5 WHERE id = 2 AND c IS NULL")
+            yield page
+
+    monkeypatch.setattr(backfill, "pages_of", outdated_pages)
+    async with Client([database.endpoint]) as client:
+        settings = Settings("", has_policy=False, commits_in_parts=True)
+        session = Session(client.ledger(database.name), settings, 1, Account(Budget()), print)
+        await add_columns(session, Statement("ALTER TABLE t ADD c int DEFAULT 7"))
+    assert outcome(ours, "SELECT c FROM t ORDER BY id") == [(None,), (5,), (7,)]
+
+
+def test_a_repeated_statement_continues_and_keeps_later_values(ours):
+    leave_unfinished(ours, "ALTER TABLE t ADD c date DEFAULT '2026-01-01'")
     ours.execute("UPDATE t SET c = NULL WHERE id = 998; UPDATE t SET c = '2000-01-01' WHERE id = 999")
     assert outcome(ours, "ALTER TABLE t ADD c text DEFAULT '2026-01-01'") == "42701"
-    assert outcome(ours, f"alter table t add c date default {again}") == "ALTER TABLE"
+    assert outcome(ours, "ALTER TABLE t ADD c date DEFAULT '2027-01-01'") == "42701"
+    assert outcome(ours, "alter table t add c date default '2026-01-01'") == "ALTER TABLE"
     ours.execute("INSERT INTO t VALUES (0)")
-    others = f"SELECT id, c::text FROM t WHERE c IS DISTINCT FROM {again} ORDER BY id"
+    others = "SELECT id, c::text FROM t WHERE c IS DISTINCT FROM '2026-01-01' ORDER BY id"
     assert outcome(ours, others) == [(998, None), (999, "2000-01-01")]
     assert outcome(ours, CHECKS) == [("t_pkey",)]
 
 
+def test_a_statement_that_is_repeated_with_a_later_time_keeps_the_first(ours):
+    leave_unfinished(ours, "ALTER TABLE t ADD c timestamptz DEFAULT '2026-01-01' NOT NULL")
+    ours.execute("ALTER TABLE t ADD c timestamptz DEFAULT '2027-01-01' NOT NULL; INSERT INTO t VALUES (0)")
+    years = "SELECT extract(year FROM c), count(*) FROM t GROUP BY 1 ORDER BY 1"
+    assert outcome(ours, years) == [(2026, 1_000), (2027, 1)]
+
+
 def test_rows_that_got_no_default_are_filled_when_the_statement_is_repeated(connect, ours, ledger):
-    ours.execute(table(3_000))
     statement = "ALTER TABLE t ADD c int DEFAULT 1 NOT NULL"
-    interrupt_after_a_batch(connect, statement)
+    leave_unfinished(ours, statement)
     ledger.put("t", "0", {"id": 0})
     ours.execute("UPDATE t SET c = NULL WHERE id = 1")
-    assert outcome(ours, statement) == "ALTER TABLE"
-    assert outcome(ours, "SELECT c, count(*) FROM t GROUP BY 1") == [(1, 3_001)]
+    optional = statement.replace("ADD", "ADD IF NOT EXISTS")
+    assert outcome(connect(""), optional) == "42701"
+    assert ours.execute(optional, binary=True).statusmessage == "ALTER TABLE"  # This describes it first.
+    assert outcome(ours, "SELECT c, count(*) FROM t GROUP BY 1") == [(1, 1_001)]
     assert outcome(ours, "INSERT INTO t VALUES (-1, '', NULL)") == "23502"
 
 
@@ -298,6 +328,11 @@ def test_a_truncate_that_cannot_end_changes_nothing(ours, ledger):
         assert outcome(ours, f"INSERT INTO child VALUES (2, 1); TRUNCATE {statement}") in sqlstates
         assert state(ledger) == before, statement
     assert outcome(ours, "TRUNCATE child, s") == "TRUNCATE TABLE"
+    ours.execute(
+        "DELETE FROM t WHERE id > 600; INSERT INTO s SELECT generate_series FROM generate_series(1, 600)"
+    )
+    before = state(ledger)
+    assert (outcome(ours, "TRUNCATE t, s"), state(ledger)) == ("54000", before)
 
 
 def test_set_constraints_is_that_of_postgres(both):

@@ -117,6 +117,7 @@ def test_the_arrays_of_djangos_bulk_create_are_split(parts, postgres):  # noqa: 
     text = cursor.mogrify(insert, given)
     for old, new in (
         ("RETURNING *", "LIMIT 5"),
+        ("RETURNING *", "ON CONFLICT (id) DO UPDATE SET v = excluded.v"),
         ("RETURNING *", "RETURNING (SELECT count(*) FROM t)"),
         ("integer[]", "integer[] || ARRAY[1]"),
         ("{0,", "{0,,"),

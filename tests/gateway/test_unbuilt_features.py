@@ -109,8 +109,11 @@ def test_a_delete_is_a_violation_only_if_postgres_checks_a_key_at_once(database,
         for number, key in enumerate(keys):
             connection.execute(f"CREATE TABLE r{number} (t int REFERENCES t {key})")
         connection.execute("INSERT INTO t VALUES (1)")
-        with pytest.raises(psycopg.Error) as raised, connection.transaction():
+        with pytest.raises(psycopg.errors.ForeignKeyViolation), connection.transaction():
             connection.execute("DELETE FROM t")
+        with pytest.raises(psycopg.Error) as raised:
+            connection.execute("BEGIN; INSERT INTO t VALUES (2); DELETE FROM t")
+        connection.execute("ROLLBACK")
         assert raised.value.sqlstate == sqlstate
 
 
@@ -122,6 +125,7 @@ def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):
             ("ALTER TABLE t RENAME CONSTRAINT t_pkey TO k", "0A000", "db_table"),
             ("ALTER INDEX IF EXISTS t_pkey RENAME TO k", "0A000", "db_table"),
             ("CREATE SEQUENCE s", "0A000", "GenerationType.IDENTITY"),
+            ("SELECT setval(pg_get_serial_sequence('t', 'id'), max(id)) FROM t", "42883", "loaddata"),
             ("SELECT nextval('s')", "0A000", "GenerationType.IDENTITY"),
             ("SELECT pg_catalog.pg_advisory_lock(1)", "42883", "x-lock-strategy"),
             ("SELECT pg_try_advisory_xact_lock(1, 2)", "42883", "FlywayOnStele"),

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
@@ -13,10 +13,9 @@ from stele.gateway.errors import Refusal
 from stele.gateway.session import Session
 from stele.query.execute.run import RunContext
 from stele.query.postgres.new_columns import default_values
-from stele.query.postgres.sqlstates import Failed
+from stele.query.postgres.sqlstates import Failed, Invalid
 from stele.query.values.timestamps import Timestamp
-from stele.rules.declaration import Declaration, Field, quoted
-from stele.rules.documents import rules_of
+from stele.rules.declaration import Field, quoted
 from stele.wire.ledgers import TableInfo
 
 BATCH_ROWS_MAX = 200
@@ -46,7 +45,7 @@ async def defaults_of(session: Session, fields: Sequence[Field]) -> Iterator[dic
     values = partial(default_values, fields, context, session.settings["TimeZone"])
     try:
         next(values())
-    except Failed as error:
+    except (Failed, Invalid) as error:
         raise Refusal(error.sqlstate, str(error)) from error
     return values()
 
@@ -69,14 +68,12 @@ class Backfill:
     values: Iterator[dict[str, Any]]
     added_seq: int | None = None
     """The block after which the columns were added. A later write's explicit null stays if it is allowed."""
-    outdated: Mapping[str, Any] = field(default_factory=dict)
-    """The values that an earlier attempt has filled in, by column. They are replaced."""
 
     async def run(self) -> int:
         """Go through the table once, and return the number of updated rows."""
         count, size = 0, BATCH_ROWS_MAX
         async for page in pages_of(self.session, self.table):
-            rest = [(each.key, values) for each in page if (values := self._lacking(each))]
+            rest = [(each, values) for each in page if (values := self._lacking(each))]
             while rest:
                 try:
                     count += await self.session.transactions.update_part(partial(self._update, rest[:size]))
@@ -90,25 +87,26 @@ class Backfill:
 
     def _lacking(self, row: Document) -> dict[str, Any]:
         """The values that a row needs."""
-        data = rules_of(Declaration(tuple(self.fields))).stored(row.data) if self.outdated else row.data
         is_later = self.added_seq is not None and row.seq > self.added_seq
         names = [
             each.name
             for each in self.fields
-            if data.get(each.name) in (None, self.outdated.get(each.name))
-            and not (is_later and not each.not_null and data.get(each.name, True) is None)
+            if row.data.get(each.name) is None
+            and (each.not_null or not is_later or each.name not in row.data)
         ]
         values = next(self.values) if names else {}
         return {name: values[name] for name in names if values.get(name) is not None}
 
-    async def _update(self, rows: Sequence[tuple[str, Mapping[str, Any]]]) -> int:
+    async def _update(self, rows: Sequence[tuple[Document, Mapping[str, Any]]]) -> int:
         """Update rows by their keys, which only PartiQL can do for every table."""
         assignments, parameters = [], list[object]()
         for name in [each.name for each in self.fields]:
-            # A concurrent write may have set the column since the scan.
+            # A concurrent write may have set the column since the scan, even to null.
             column = f"r.{quoted(name)}"
-            assignments.append(f"{column} = COALESCE(NULLIF({column}, ?), ?[CAST(k AS STRING)], {column})")
-            by_key = {key: values[name] for key, values in rows if name in values}
-            parameters += [self.outdated.get(name), by_key]
+            is_unset = f"{column} IS MISSING OR ({column} IS NULL AND k IN ?)"
+            value = "COALESCE(?[CAST(k AS STRING)], NULL)"
+            assignments.append(f"{column} = CASE WHEN {is_unset} THEN {value} ELSE {column} END")
+            parameters.append([row.key for row, _ in rows if name in row.data])
+            parameters.append({row.key: values[name] for row, values in rows if name in values})
         text = f"UPDATE {quoted(self.table)} AS r BY k SET {', '.join(assignments)} WHERE k IN ?"  # noqa: S608
-        return len(await self.session.ledger.query(text, *parameters, [key for key, _ in rows]))
+        return len(await self.session.ledger.query(text, *parameters, [row.key for row, _ in rows]))

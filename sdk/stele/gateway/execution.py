@@ -36,6 +36,8 @@ from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
 from stele.query.errors import QueryInvalid
+from stele.query.postgres.constraints import FOREIGN_KEY_VIOLATION
+from stele.query.postgres.key_names import defers_deletes
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.statement import locks_table, parse, reads_table
@@ -75,8 +77,8 @@ class Executor:
                 text, lambda at: self.prepare(text[at:], offset + at, oids)
             )
             prepared.parameter_oids = prepared.of_cursor.query.parameter_oids
-        elif word == "TRUNCATE":
-            prepared.columns = ()
+        elif word == "TRUNCATE" or (word == "ALTER" and self._settings.commits_in_parts):
+            prepared.columns = ()  # A node would refuse to describe an ALTER that continues its fill.
         elif word in ("FETCH", "MOVE"):
             prepared.of_cursor = cursors.fetch_of(text)
         elif command is None:
@@ -262,6 +264,9 @@ class Executor:
         try:
             return await self._write_whole(portal, statement, is_alone=is_alone)
         except SteleError as error:
+            if command == "DELETE" and self._transactions.writes and await self._is_early(error):
+                # Django would catch an IntegrityError, and then roll back the earlier writes in silence.
+                raise Refusal(NOT_SUPPORTED, str(error)) from error
             may_fill = command == "UPDATE" and in_parts and error.slug == "query-too-large"
             if may_fill and (part := await column_fills.fill_nulls(self._session, statement)) is not None:
                 return part
@@ -269,6 +274,14 @@ class Executor:
                 detail = f"the INSERT has more rows than a transaction takes: split it, or {ADVICE}"
                 raise Refusal(LIMIT_EXCEEDED, detail) from error
             raise
+
+    async def _is_early(self, error: SteleError) -> bool:
+        """Whether a foreign key has refused a delete that PostgreSQL would check only at the commit."""
+        problem = error.problem
+        if problem is None or problem.sqlstate != FOREIGN_KEY_VIOLATION or problem.table is None:
+            return False
+        referrer = await self._session.ledger.table(problem.table)
+        return defers_deletes(referrer.declaration, problem.constraint or "")
 
     async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
         transactions, defines = self._transactions, first_word(statement.text) in DEFINING

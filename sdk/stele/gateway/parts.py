@@ -33,9 +33,12 @@ _OF_QUERIES = ("select", "table", "order", "limit", "offset", "fetch", "union", 
 _CAST = r"(:: (\w+ )+\[ \] )"
 _BULK_CREATE = re.compile(
     rf"insert into \S+ \( [^()]+ \) select \* from unnest \( (\( ' {_CAST}?\) {_CAST}(, )?)+\) "  # noqa: S608
-    r"((on conflict|returning) ((?!select|table)[^'])*)?"
+    r"((on conflict|returning) ((?!select|table|do update)[^'])*)?"
 )
-"""The tokens of Django's INSERT of constant arrays, with each string and quoted name reduced to its quote."""
+"""The tokens of Django's INSERT of constant arrays, with each string and quoted name reduced to its quote.
+
+An upsert is not split, because two parts could have the same key.
+"""
 
 _VERBS = {"INSERT": "inserted", "UPDATE": "updated", "DELETE": "deleted"}
 

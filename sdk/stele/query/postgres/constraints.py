@@ -215,12 +215,11 @@ class Constraints:
 
     def _check_deleted(self) -> None:
         referrers = self._references.referrers.get(self.table.name, ())
-        # PostgreSQL reports a deferred key only at the commit. A Django program that catches IntegrityError
-        # around the delete would therefore not expect it, and its atomic block would roll back silently.
-        is_deferred = all(defers_deletes(entry.declaration, each.name) for entry, each in referrers)
-        for entry, reference in referrers:
+        # As in PostgreSQL, a deferred key is named only if no other key refuses.
+        by_time = sorted(referrers, key=lambda each: defers_deletes(each[0].declaration, each[1].name))
+        for entry, reference in by_time:
             raise Violation(
-                NOT_SUPPORTED if is_deferred else FOREIGN_KEY_VIOLATION,
+                FOREIGN_KEY_VIOLATION,
                 f'delete on table "{self.table.name}" violates foreign key constraint "{reference.name}" on '
                 f'table "{entry.name}": a referenced table refuses all deletes; {DELETES}',
                 entry.name,

@@ -21,7 +21,7 @@ from stele.query.postgres.identity import (
 )
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name
-from stele.query.postgres.schema_steps import SchemaSteps, Step
+from stele.query.postgres.schema_steps import SchemaSteps, Step, columns_being_filled
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, Unparsable
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft, constraint_indexes, exists, relations_of, table_named
@@ -187,6 +187,11 @@ class DefinitionParser(IdentityParser):
                 return
             self.take("COLUMN")
             is_optional, name = self.take_all("IF", "NOT", "EXISTS"), self.name()
+            if name.text in columns_being_filled(draft.declared):
+                advice = "repeat the statement that has added it, with stele.commit_in_parts"
+                raise self.error(
+                    "42701", f'column "{name.text}" exists, but is not yet filled: {advice}', name.at
+                )
             if is_optional and draft.has(name):
                 self._ignore_column(draft, name)
             else:

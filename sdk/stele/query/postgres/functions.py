@@ -28,7 +28,7 @@ from stele.query.postgres import (
     times,
     zones,
 )
-from stele.query.postgres.advice import ADVISORY_LOCKS, SEQUENCES
+from stele.query.postgres.advice import ADVISORY_LOCKS, SEQUENCE_RESETS, SEQUENCES
 from stele.query.postgres.casts import (
     TIMES,
     Convert,
@@ -400,6 +400,8 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
     if name == "nextval":
         advice = f"{SEQUENCES}, and read a new row's number with RETURNING"
         raise Invalid(NOT_SUPPORTED, f"{name} is not supported: {advice}", at)
+    if name == "pg_get_serial_sequence":
+        raise Invalid("42883", f"function {name} is not supported: {SEQUENCE_RESETS}", at)
     if name in ("currval", "lastval", "setval"):
         advice = (
             "read a new row's number with RETURNING, and move a counter with ALTER SEQUENCE … RESTART WITH"

@@ -48,9 +48,9 @@ class _ColumnFinder(DefinitionParser):
     def __init__(self, text: str) -> None:
         super().__init__(text, ())
         self._fields: list[Field] = []
-        self._of_defaults: set[int] = set()
+        self._varying: set[int] = set()
+        """The places of the tokens in which a repeated statement may differ."""
         self._of_not_nulls: set[int] = set()
-        """The places of the tokens in the defaults, and in the NOT NULL of their columns."""
 
     def columns(self) -> NewColumns | None:
         if not self.take_all("ALTER", "TABLE"):
@@ -61,7 +61,7 @@ class _ColumnFinder(DefinitionParser):
         self.listed(lambda: self._action(draft))
         if not self._fields:
             return None
-        text, omitted = self.text[: self.token.at], self._of_defaults | self._of_not_nulls
+        text, omitted = self.text[: self.token.at], self._varying | self._of_not_nulls
         for each in [self.tokens[place] for place in self._of_not_nulls]:
             if each.word == "NOT":  # Spaces keep the positions in errors.
                 text = text[: each.at] + " " * len(each.word) + text[each.at + len(each.word) :]
@@ -71,7 +71,9 @@ class _ColumnFinder(DefinitionParser):
 
     def _action(self, draft: TableDraft) -> None:
         if self.take("ADD") and (self.take("COLUMN") or self.next_is_name()):
+            first = self.place
             self.take_all("IF", "NOT", "EXISTS")
+            self._varying.update(range(first, self.place))
             self._note_column(draft, self.name())
         depth = 0
         while self.token.kind != "end" and (depth or not self.next_is(",", ";")):
@@ -93,7 +95,7 @@ class _ColumnFinder(DefinitionParser):
     def _default(self) -> str:
         first = self.place
         found = super()._default()
-        self._of_defaults.update(range(first, self.place))
+        self._varying.update(range(first, self.place))
         return found
 
 

@@ -57,6 +57,11 @@ def columns_of(condition: Condition) -> set[str]:
     return {each.path[0] for each in terms_of(condition) if each.path}
 
 
+def columns_being_filled(declared: Declaration) -> set[str]:
+    markers = [each.condition for each in declared.checks if each.name.startswith(FILLING)]
+    return {name for each in markers for name in columns_of(each)}
+
+
 def without_documents(rule: str, field: Field) -> Declaration:
     """A schema that only an empty table satisfies: its check, named `rule`, is always false."""
     is_null = Condition("is-null", (Condition("field", path=(field.name,)),))

@@ -20,10 +20,10 @@ from stele.query.postgres.key_names import NO_ACTIONS, key_name, noted_names
 from stele.query.postgres.schema_steps import (
     ABSENT,
     EMPTY,
-    FILLING,
     Redeclare,
     Restart,
     Step,
+    columns_being_filled,
     columns_of,
     without_documents,
     without_values,
@@ -425,8 +425,7 @@ def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
     No document may already have a value in a new column. A new column with a default needs an empty table,
     unless the gateway fills it.
     """
-    markers = [each.condition for each in declared.checks if each.name.startswith(FILLING)]
-    filled = {name for each in markers for name in columns_of(each)}
+    filled = columns_being_filled(declared)
     if any(each.plain_default and each.name not in filled for each in added):
         return without_documents(EMPTY, added[0])
     absent = [without_values(ABSENT, added)] if added else []
