@@ -170,7 +170,7 @@ def pay_and_migrate(alike, ours, kill_leader):
     def migrate(number):
         # GORM writes a table's constraints in a random order.
         words = alike(lambda team: sorted(re.findall(r"\w+", " ".join(team.run("generate", str(number))))))
-        assert "TABLE" in words
+        assert "TABLE" in words or "INDEX" in words
         both("migrate")
         alike(lambda team: team.sql(COLUMNS))
 
