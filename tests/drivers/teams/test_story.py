@@ -176,7 +176,8 @@ def pay_and_migrate(alike, ours, kill_leader):
 
     migrate(0)
     both("open", *NAMES)
-    loaded = [each if n % 10 else each | {"memo": None} for n, each in enumerate(islice(orders, LOADED))]
+    nulls = 1_100 if ours.project.fills_nulls else 100
+    loaded = [each | {"memo": None} if n < nulls else each for n, each in enumerate(islice(orders, LOADED))]
     both("load", orders=loaded)
 
     booked = list(islice(orders, BEFORE_KILL + AROUND_KILL + AFTER_KILL))

@@ -99,7 +99,7 @@ func main() {
 	case "generate":
 		generate(db, arguments[0])
 	case "migrate":
-		migrateUp(db)
+		migrateUp()
 	case "open":
 		for _, name := range arguments {
 			account := Account{Name: name}

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/golang-migrate/migrate/v4"
-	_ "github.com/golang-migrate/migrate/v4/database/cockroachdb"
+	_ "github.com/golang-migrate/migrate/v4/database/pgx"
 	_ "github.com/golang-migrate/migrate/v4/source/file"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
@@ -52,10 +52,9 @@ func generate(db *gorm.DB, number string) {
 	fmt.Print(recorded.script.String())
 }
 
-// migrateUp uses the driver for CockroachDB, which locks with a table and not with an advisory lock.
-func migrateUp(db *gorm.DB) {
-	// The driver would create lock_id as an int, which is too small for its own ids.
-	check(db.Exec("CREATE TABLE IF NOT EXISTS schema_lock (lock_id bigint PRIMARY KEY)").Error)
-	url := os.ExpandEnv("cockroachdb://$PGHOST:$PGPORT/$PGDATABASE?sslmode=disable")
+// migrateUp locks with a table, and not with an advisory lock. This driver ignores PGOPTIONS.
+func migrateUp() {
+	options := "?sslmode=disable&x-lock-strategy=table&stele.commit_in_parts=on"
+	url := os.ExpandEnv("pgx4://$PGHOST:$PGPORT/$PGDATABASE") + options
 	check(must(migrate.New("file://migrations", url)).Up())
 }
