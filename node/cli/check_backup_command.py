@@ -13,10 +13,10 @@ import msgspec
 from cyclopts import Parameter
 
 from node import limits
-from node.cli.checked_restore import CannotCheck, CheckedRestore, Report, read_policies
 from node.cli.checking import report_document, show_progress
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
-from node.cli.private_folder import Interrupted, private_folder
+from node.restore.checked_restore import CannotCheck, CheckedRestore, Report, read_policies
+from node.restore.private_folder import Interrupted, private_folder
 from stele.backup.chains import Source, choose, newest_of
 from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten

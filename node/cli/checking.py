@@ -17,6 +17,7 @@ from rich.progress import BarColumn, Progress, TextColumn
 from node.cli import repairing
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.repairing import NothingDamaged
+from node.upkeep.log_rebuild import fault_of_log
 from stele.format.wording import plural
 from storage.check import fsck as storage_fsck
 from storage.check.findings import RAFT_LOG_PLACE
@@ -45,7 +46,7 @@ def fsck(
     try:
         for each in _data_directories(directory):
             with show_progress() as show:
-                report = storage_fsck.check(each, show, repairing.fault_of_log)
+                report = storage_fsck.check(each, show, fault_of_log)
             _show_report(each, report, as_json=json_output)
             if report.findings:
                 code = EXIT_FAILED

@@ -13,12 +13,11 @@ from cyclopts import App, Parameter
 from consensus.errors import ConsensusError, LogCorrupt
 from node.cli.checking import show_progress
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
-from node.cli.repairing import fault_of_log
 from node.cli.settings import SOURCES, ConfigFile
 from node.config import Config
 from node.fatal import REBUILD_ADVICE
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from node.upkeep.log_rebuild import rebuilt_store
+from node.upkeep.log_rebuild import fault_of_log, rebuilt_store
 from node.upkeep.recovery import NotRecovered, Rebuilt, Recovery, recover
 from stele.hardware import HardwareKeyError
 from storage.check import fsck
@@ -45,7 +44,8 @@ def recover_cluster(
     The data is that of a surviving node or standby, or of a backup (prefer steled restore). Data of another
     node is verified first. Data that only lost nodes had is lost; the journal and its proofs continue. The
     lost members must never run again, but keep their data until you have repeated the writes that only they
-    have. Afterwards, start the node and add other nodes. Nothing expires until you have placed the lost holds
+    have. Afterwards, start the node. If its peers name exactly two new nodes (steled init --survivor), they
+    become voters when they start; otherwise add nodes. Nothing expires until you have placed the lost holds
     again, and run stele retention resume. A database that has lost synced writes is accepted with a warning.
 
     Parameters
@@ -103,7 +103,11 @@ def recover_cluster(
 def print_recovery(node_id: str, done: Recovery, rebuilt: Rebuilt | None = None) -> None:
     """Print the result of a recovery, and what the operator must do next."""
     lost = f"without {', '.join(done.lost)}" if done.lost else "as before"
-    sys.stdout.write(f"{node_id} is now a cluster of its own, {lost}; start it and add nodes\n")
+    grow = f"start it, and {' and '.join(done.joining)}, which join by themselves"
+    sys.stdout.write(
+        f"{node_id} is now a cluster of its own, {lost}; "
+        f"{grow if done.joining else 'start it and add nodes'}\n"
+    )
     for ledger, seq in done.shared.items():
         sys.stdout.write(f"{ledger}: the last block shared with the former cluster is {seq}\n")
     if done.shared and done.has_unapplied:
@@ -139,6 +143,7 @@ def print_recovery(node_id: str, done: Recovery, rebuilt: Rebuilt | None = None)
         )
     if done.log_key_reset:
         sys.stdout.write("the log has the new key in log_key_file; give clients a new trust policy\n")
+    sys.stderr.write("note: after the start, stele cluster check lists what is left to do\n")
 
 
 def _first_fault(data_dir: Path, show: Progress, unchecked: tuple[str, ...]) -> str | None:

@@ -12,12 +12,10 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from consensus.errors import LogCorrupt
-from consensus.log.durable_log import DurableLog
+from node.upkeep.log_rebuild import fault_of_log
 from storage.check import fsck
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.database import directory
-from storage.database.engine import RaftRows
 
 FORCED_SEARCH_S = 10.0
 """How long a forced repair looks for damage.
@@ -46,15 +44,6 @@ class _SearchEnded(Exception):
 
 class NothingDamaged(Exception):
     """No damage was found, so the node should keep its database."""
-
-
-def fault_of_log(rows: RaftRows, applied_index: int) -> str | None:
-    """Describe the damage of a Raft log, if any. Opening it reads every record."""
-    try:
-        DurableLog(rows).check_applied(applied_index)
-    except LogCorrupt as error:
-        return str(error)
-    return None
 
 
 def diagnose(data_dir: Path, timeout_s: float, progress: Progress = no_progress) -> Diagnosis:

@@ -14,6 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from consensus.errors import LogCorrupt
+from consensus.log.durable_log import DurableLog
 from consensus.membership import Member, Membership
 from consensus.raft.recovery import begin_log, copy_later_entries
 from node.config import Config
@@ -21,7 +22,7 @@ from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.recovery import NotRecovered, Rebuilt, check_has_database, holds_own_key
 from storage import keys
 from storage.database import directory
-from storage.database.engine import Batch, Engine
+from storage.database.engine import Batch, Engine, RaftRows
 from storage.database.sync_mark import read_mark
 from storage.erasure.erased_ranges import under
 from storage.errors import StoreDamaged
@@ -30,6 +31,15 @@ from storage.versions.format_upgrade import reading_rows
 from storage.versions.map_conversion import write_new_maps
 
 _BATCH_SIZE_BYTES = 4 << 20
+
+
+def fault_of_log(rows: RaftRows, applied_index: int) -> str | None:
+    """Describe the damage of a Raft log, if any. Opening it reads every record."""
+    try:
+        DurableLog(rows).check_applied(applied_index)
+    except LogCorrupt as error:
+        return str(error)
+    return None
 
 
 @contextmanager

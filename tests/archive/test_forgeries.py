@@ -12,7 +12,7 @@ from obstore.exceptions import GenericError, PermissionDeniedError
 
 from consensus.log import record
 from consensus.log.durable_log import DurableLog
-from node.cli import checked_restore
+from node.restore import checked_restore
 from node.stamps import Stamps
 from node.trust.keys.key_journal import RecordedKeys
 from node.trust.keys.key_rotation import add_log_key, rotate_log

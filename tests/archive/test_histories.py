@@ -10,7 +10,7 @@ from unittest.mock import Mock, patch
 import pytest
 from obstore.exceptions import GenericError
 
-from node.cli import stored_journals
+from node.restore import stored_journals
 from stele.backup import follow
 from stele.backup.archive import SegmentName
 from stele.backup.chains import Base, Chain, history_ends

@@ -11,7 +11,8 @@ from unittest.mock import patch
 import pyrage
 import pytest
 
-from node.cli import checked_restore, restore_command
+from node.cli import restore_command
+from node.restore import checked_restore
 from node.trust.keys.key_rotation import add_log_key, rotate_log
 from stele.client import Conflict, Gone
 from stele.format.times import format_time, parse_time

@@ -27,7 +27,7 @@ TO_STELE = {
 """The number of clients that connect to nodes, and so must not take HTTPS_PROXY."""
 
 MOVE_FILES = {
-    "node/cli/restore_command.py": "a store",
+    "node/restore/installation.py": "a store",
     "node/local/preparing.py": "the identity of a finished folder",
     "node/trust/keys/own_keys.py": "the next key, and the former one",
     "sdk/stele/audit/journal_copy.py": "received blocks that become evidence",

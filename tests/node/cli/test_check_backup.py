@@ -13,8 +13,8 @@ import msgspec
 import pyrage
 import pytest
 
-from node.cli import checked_restore, stored_journals
 from node.cli.main import app
+from node.restore import checked_restore, stored_journals
 from node.trust.keys.key_rotation import add_log_key, rotate_log, rotate_replica
 from node.upkeep.recovery import recover
 from stele.backup.repository import BackupFile, Repository
@@ -285,7 +285,8 @@ def test_wrong_usage_and_a_full_disk_are_not_called_damage(made, check, tmp_path
 
 WAITING = """
 import sys
-from node.cli import main, stored_journals
+from node.cli import main
+from node.restore import stored_journals
 stored_journals.StoredJournals.check = lambda *_: (print("open", flush=True), sys.stdin.read())
 main.main()
 """

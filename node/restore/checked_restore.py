@@ -13,11 +13,11 @@ from pathlib import Path
 
 from consensus.errors import ConsensusError
 from consensus.raft.recovery import payloads_after
-from node.cli.repairing import fault_of_log
-from node.cli.replay import Replay, drop_unapplied
-from node.cli.stored_journals import LedgerCheck, StoredJournals, named_ledgers
 from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.restore.replay import Replay, drop_unapplied
+from node.restore.stored_journals import LedgerCheck, StoredJournals, named_ledgers
 from node.trust.keys.key_journal import RecordedKeys
+from node.upkeep.log_rebuild import fault_of_log
 from node.upkeep.restored import note_unstarted
 from stele.backup.chains import Source
 from stele.backup.repository import Backup, BackupInvalid

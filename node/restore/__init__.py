@@ -1,0 +1,1 @@
+"""Restores a backup or an archive: its download, replay and checks."""
