@@ -83,6 +83,7 @@ nav:
           - runbooks/clocks.md
           - runbooks/mistakes.md
           - runbooks/recovery.md
+          - runbooks/rehearsal.md
           - runbooks/region.md
           - runbooks/attack.md
   - Add-ons:

@@ -79,7 +79,7 @@ groups:
           action: "Start the timer or CronJob of stele period rotate, and read its log"
       # The chart's CronJobs are in the namespace of a cluster, and begin with the name of its release.
       - record: stele:cronjobs
-        expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|checkpoints|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
+        expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|checkpoints|rehearsal|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
       - alert: SteleJobFailed
         expr: (kube_cronjob_status_last_schedule_time and on (namespace, cronjob) stele:cronjobs) > (kube_cronjob_status_last_successful_time or kube_cronjob_created) unless kube_cronjob_status_active > 0
         for: 15m
@@ -215,6 +215,20 @@ groups:
         annotations:
           summary: "The archive of {{ $labels.job }} may lack the writes of the last {{ $value | humanizeDuration }}"
           action: "Start stele-archive or the archiver's pod, and read its log. If you removed it on purpose, run stele backup unfollow"
+      - alert: SteleRehearsalOverdue
+        # A rehearsal needs no cluster, so its unit reports through node_exporter. The range covers a lost host.
+        expr: time() - (max by (instance) (max_over_time(stele_rehearsal_passed_timestamp_seconds[14d]) or max_over_time(stele_rehearsal_first_run_timestamp_seconds[14d])) or max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) and stele:cronjobs{cronjob=~".+-rehearsal", cronjob!~".+-rotate-.+"}) > 7 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "No rehearsal of a restore has passed on {{ $labels.instance }}{{ $labels.cronjob }} for a week"
+          action: "Start the timer or CronJob, and read its log (docs/runbooks/rehearsal.md)"
+      - alert: SteleRehearsalFailed
+        expr: max by (instance) (node_systemd_unit_state{name="stele-rehearsal.service", state="failed"}) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The last rehearsal of a restore has failed on {{ $labels.instance }}"
+          action: "Read journalctl -u stele-rehearsal. Exit code 1 means damaged or forged data (docs/runbooks/rehearsal.md)"
       - alert: SteleCheckpointsNotSaved
         # The gauge is 0 in a cluster that saves none, and after a restart, so its past counts too.
         expr: time() - (max by (job) (max_over_time(stele_job_success_timestamp_seconds{kind="checkpoints"}[7d])) > 0) > 3 * 3600

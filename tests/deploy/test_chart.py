@@ -46,6 +46,7 @@ RECEIVER = (
     "receivers.audit.keySecret=keys",
 )
 CHECKPOINTS = ("checkpoints.enabled=true", "checkpoints.claim=evidence")
+REHEARSAL = ("rehearsal.enabled=true", "rehearsal.claim=passed")
 ROTATION = (
     "rotations.audit.args={audit,--keep-days,400,--export-to,/exports}",
     "rotations.audit.tokenSecret=rotator",
@@ -311,12 +312,13 @@ def test_each_receiver_has_its_own_service_with_tls_and_is_scraped(helm):
 
 
 def test_the_alerts_find_the_cluster_of_each_job(helm):
-    found = render(helm, "backup.enabled=true", "monitoring.enabled=true", *ROTATION, *CHECKPOINTS)
+    settings = ("backup.enabled=true", "monitoring.enabled=true", *ROTATION, *CHECKPOINTS, *REHEARSAL)
+    found = render(helm, *settings)
     alerts = (ROOT / "deploy" / "monitoring" / "alerts.yml").read_text()
     (owner,) = re.findall(r'"stele/\$1", "owner", "([^"]+)"', alerts)
     jobs = [re.sub(owner, r"stele/\1", f"default/{name}") for kind, name in found if kind == "CronJob"]
     (endpoint,) = found["ServiceMonitor", "bank"]["spec"]["endpoints"]
-    assert jobs == [endpoint["relabelings"][-1]["replacement"]] * 3
+    assert jobs == [endpoint["relabelings"][-1]["replacement"]] * 4
 
 
 def test_a_rotation_runs_every_hour_and_keeps_its_exports(helm):
@@ -353,14 +355,47 @@ def test_checkpoints_go_to_a_volume_or_a_bucket_and_never_into_the_pod(helm):
             render(helm, CHECKPOINTS[0], *wrong)
 
 
+def rehearsal_pod(objects):
+    return objects["CronJob", "bank-rehearsal"]["spec"]["jobTemplate"]["spec"]["template"]
+
+
+def test_a_rehearsal_keeps_its_file_on_a_claim_and_its_plaintext_on_the_disk_of_the_pod(helm):
+    settings = (*REHEARSAL, "backup.credentialsSecret=store", "rehearsal.args={--identity,/run/rehearsal/id}")
+    objects = render(helm, *settings)
+    pod = rehearsal_pod(objects)
+    (container,) = pod["spec"]["containers"]
+    place, *options = container["args"]
+    given = dict(zip(options[::2], options[1::2], strict=True))
+    assert (place, container["envFrom"]) == ("s3://bucket/stele", [{"secretRef": {"name": "store"}}])
+    assert volume_of(pod, given["--rehearsals"])["persistentVolumeClaim"] == {"claimName": "passed"}
+    assert volume_of(pod, given["--temp-dir"])["emptyDir"] == {}
+    for option in ("--policy", "--identity"):
+        assert volume_of(pod, given[option])["secret"]["secretName"] == "stele-rehearsal"
+    assert not selecting(objects, pod)
+    assert not warned_of(helm, *settings, "rehearsal.restoreOn=n1")
+    assert warned_of(helm, *settings, "rehearsal.restoreOn=n9") == {"rehearsal.restoreOn"}
+    for without_claim in (REHEARSAL[0], "rehearsal.restoreOn=n1"):
+        with pytest.raises(subprocess.CalledProcessError):
+            render(helm, without_claim)
+
+
+@pytest.mark.parametrize(("maintenance", "expected"), [("{n0,n1}", ["bank-n1"]), ("{n0}", [])])
+def test_only_the_pod_that_restores_mounts_the_rehearsals(helm, maintenance, expected):
+    objects = render(helm, REHEARSAL[1], "rehearsal.restoreOn=n1", f"maintenance={maintenance}")
+    assert [name for (_, name), each in objects.items() if "/rehearsals" in json.dumps(each)] == expected
+    for name in expected:
+        volume = volume_of(objects["StatefulSet", name]["spec"]["template"], "/rehearsals/bank")
+        assert volume["persistentVolumeClaim"] == {"claimName": "passed"}
+
+
 def test_checkpoints_and_the_archiver_need_no_defaults_in_reused_values(helm, tmp_path):
     """With --reuse-values, Helm replaces the chart's defaults by those of the installed chart."""
     chart = shutil.copytree(CHART, tmp_path / "chart")
     values = yaml.safe_load((chart / "values.yaml").read_text())
     del values["checkpoints"], values["compareResources"], values["postgres"], values["gateway"]
-    del values["archive"]
+    del values["archive"], values["rehearsal"]
     (chart / "values.yaml").write_text(yaml.safe_dump(values))
-    for settings in ((), CHECKPOINTS, ("archive.enabled=true",)):
+    for settings in ((), CHECKPOINTS, REHEARSAL, ("maintenance={n1}",), ("archive.enabled=true",)):
         assert render(helm, *settings, chart=chart) == render(helm, *settings)
 
 
@@ -395,6 +430,8 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
         *POSTGRES,
         *RECEIVER,
         *CHECKPOINTS,
+        *REHEARSAL,
+        "rehearsal.restoreOn=n1",
         *ROTATION,
     )
     specs = {
@@ -406,7 +443,7 @@ def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: l
         spec["volumes"].append({"name": "data", "emptyDir": {}})  # Of volumeClaimTemplates.
     for server in ("bank-archive", "bank-postgres", "bank-receiver-audit"):
         specs[server] = found["Deployment", server]["spec"]["template"]["spec"]
-    for job in ("bank-backup", "bank-checkpoints", "bank-source-lake-compare", "bank-rotate-audit"):
+    for job in [name for kind, name in found if kind == "CronJob"]:
         specs[job] = found["CronJob", job]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     pods = [
         {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}

@@ -43,7 +43,7 @@ def test_nodes_have_every_metric_that_is_asked_for(metrics: set[str]) -> None:
     asked = {
         name
         for each in expressions()
-        for name in re.findall(r"\bstele_(?!sink_|source_|gateway_|receiver_|compare_)\w+", each)
+        for name in re.findall(r"\bstele_(?!sink_|source_|gateway_|receiver_|compare_|rehearsal_)\w+", each)
     }
     assert len(asked) > 10
     assert asked <= metrics
@@ -70,6 +70,12 @@ def test_a_comparison_has_every_metric_that_is_asked_for_before_it_ends(tmp_path
     assert asked == set(re.findall(r"^(\w+){", (tmp_path / "shop.prom").read_text(), re.MULTILINE))
 
 
+def test_the_unit_of_rehearsals_writes_every_metric_that_is_asked_for():
+    name = re.compile(r"\bstele_rehearsal_\w+")
+    unit = (ROOT / "deploy" / "systemd" / "stele-rehearsal.service").read_text()
+    assert set(name.findall(" ".join(expressions()))) == set(name.findall(unit))
+
+
 @pytest.mark.timeout(300)
 @pytest.mark.skipif(PROMTOOL is None, reason="promtool is not installed")
 @pytest.mark.parametrize(
@@ -78,7 +84,7 @@ def test_a_comparison_has_every_metric_that_is_asked_for_before_it_ends(tmp_path
         ("check", "rules", "alerts.yml"),
         ("check", "config", "--syntax-only", "prometheus.yml"),
         ("test", "rules", "alerts_test.yml", "alerts_days_test.yml", "alerts_source_test.yml"),
-        ("test", "rules", "alerts_checkpoints_test.yml"),
+        ("test", "rules", "alerts_checkpoints_test.yml", "alerts_rehearsal_test.yml"),
     ],
     ids=" ".join,
 )

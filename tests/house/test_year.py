@@ -42,12 +42,13 @@ PARTS = {
         ("verify/audits", "The yearly audit"),
     ],
 }
-# Run by Hosts.found, test_backup_and_recovery.py, test_region.py and deploy/test_container.py.
+# Run by Hosts.found, test_backup_and_recovery.py, test_region.py, test_rehearsal.py and deploy/.
 OTHER_PAGES = {
     "operate/install",
     "operate/backup",
     "runbooks/recovery",
     "runbooks/region",
+    "runbooks/rehearsal",
     "runbooks/kubernetes",
 }
 NOTICED_WITHIN_S = 60.0

@@ -13,6 +13,8 @@ storage: {size, className}
 resources: &resources {requests, limits, claims}
 backup: {enabled, schedule, place, tokenSecret, recipients, credentialsSecret}
 archive: {enabled, resources: *resources}
+rehearsal:
+  {enabled, schedule, claim, policySecret, credentialsSecret, args, restoreOn, timeoutSeconds, resources: *resources}
 checkpoints: {enabled, schedule, place, claim, tokenSecret, credentialsSecret, timeoutSeconds, resources: *resources}
 monitoring: {enabled, tokenSecret}
 sinks:

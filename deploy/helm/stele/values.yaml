@@ -38,6 +38,19 @@ backup:
 # It also takes resources. After you disable the archiver for good, run `stele backup unfollow`.
 archive: {enabled: false}
 
+# `steled check-backup` every day, on backup.place (docs/runbooks/rehearsal.md). The plaintext goes to the ephemeral storage.
+# The job also takes schedule, timeoutSeconds, resources and a credentialsSecret other than that of `backup`.
+rehearsal:
+  enabled: false
+  # An existing PersistentVolumeClaim. The job records what has passed in /rehearsals/RELEASE.
+  claim: ""
+  # Has a trust `policy`. Its keys are files in /run/rehearsal.
+  policySecret: stele-rehearsal
+  # More options, such as [--identity, /run/rehearsal/identity].
+  args: []
+  # The node that mounts the claim while it is in maintenance, for `steled restore --rehearsals`.
+  restoreOn: ""
+
 # `stele checkpoint save` every hour. Give either `place` or `claim`, outside the control of the cluster's operator.
 # The job also takes schedule, timeoutSeconds and resources.
 checkpoints:

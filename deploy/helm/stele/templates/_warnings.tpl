@@ -24,6 +24,11 @@
 {{- range .Values.nodes }}
 {{- $names = append $names (toString .name) }}
 {{- end }}
+{{- with (.Values.rehearsal).restoreOn }}
+{{- if not (has (toString .) $names) }}
+# WARNING: "rehearsal.restoreOn" names {{ quote . }}, which is not among the nodes.
+{{- end }}
+{{- end }}
 {{- range toStrings .Values.maintenance }}
 {{- if has . $names }}
 # WARNING: {{ quote . }} is in maintenance, so its next pod does not start the node.

@@ -1,5 +1,8 @@
 {{- /* A StatefulSet a node: each stays in its zone, and gets a secret with its own key only. */}}
 {{- range .Values.nodes }}
+{{- $inMaintenance := has (toString .name) (toStrings $.Values.maintenance) }}
+{{- /* Only on request: a claim that is in use, or in another zone, would keep the pod of a repair from starting. */}}
+{{- $restores := and $inMaintenance (eq (toString .name) (toString ($.Values.rehearsal).restoreOn)) }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -47,7 +50,7 @@ spec:
           ports:
             - {name: http, containerPort: 7400}
             - {name: raft, containerPort: 7500}
-          {{- if has (toString .name) (toStrings $.Values.maintenance) }}
+          {{- if $inMaintenance }}
           # Process 1 ignores SIGTERM unless it has a handler.
           command: [sh, -c, "trap 'exit 0' TERM; sleep infinity & wait"]
           {{- with $.Values.backup.credentialsSecret }}
@@ -77,11 +80,18 @@ spec:
             - {name: files, mountPath: /etc/stele, readOnly: true}
             - {name: data, mountPath: /var/lib/stele}
             - {name: tmp, mountPath: /tmp}
+            {{- if $restores }}
+            - {name: rehearsals, mountPath: /rehearsals, readOnly: true}
+            {{- end }}
       volumes:
         - name: files
           secret: {secretName: {{ $.Release.Name }}-{{ .name }}, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
+        {{- if $restores }}
+        - name: rehearsals
+          persistentVolumeClaim: {claimName: {{ quote $.Values.rehearsal.claim }}}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:
