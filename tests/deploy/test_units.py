@@ -199,6 +199,7 @@ def archive(host: Host) -> None:
     host.run("systemctl start stele-archive; stele document put books cars a {}")
     stored = "find /var/lib/stele-backups/archive -type f"
     eventually(lambda: host.ask(stored).stdout != "", "the archiver stores a segment")
+    eventually(lambda: "stored the base" in host.journal(), "the archiver stores a base")
     host.run("systemctl stop stele-archive")
     assert host.run("systemctl show -P Result stele-archive") == "success"
     host.run("stele backup unfollow")

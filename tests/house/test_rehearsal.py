@@ -28,7 +28,11 @@ def test_a_drill_uses_the_rehearsal_and_leaves_production_alone(hosts: Hosts) ->
     hosts.run(f"ssh w1 'mkdir /var/lib/stele-rehearsal; . /etc/stele/rehearsal.env; {command}'")
     hosts.run("env | grep ^STELE_ > production.env")
 
-    hosts.follow(parts["A full drill"])
+    before, restore, after = re.split(r"\$ (ssh n5 runuser.*\n.*)\n", parts["A full drill"])
+    hosts.follow(f"{before}```")
+    said = hosts.run(restore.replace("\n> ", "\n"))
+    assert "trusted the rehearsal" in said
+    hosts.follow(f"```console\n{after}")
     hosts.run("stele document put accounts balances drill {}")
     hosts.run("stele document get accounts balances drill --policy drill/accounts.policy")
 
