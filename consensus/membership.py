@@ -74,8 +74,8 @@ class Member(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
 
     `http` ("host:port") is not used here. Without `voter` it is a learner: it gets the log, and has no vote
     (thesis section 4.2.1). `incarnation` is that of its data directory, empty while not known. `returning`
-    marks a learner that was a voter until it lost its disk: the leader promotes it automatically. `standby`
-    marks a learner that is never promoted; the mark is permanent.
+    marks a learner that the leader promotes automatically: it was a voter until it lost its disk, or a
+    disaster recovery expects it. `standby` marks a learner that is never promoted; the mark is permanent.
     """
 
     id: MemberId
@@ -169,7 +169,7 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
 
     # Changes. Each returns a new membership, or raises MembershipRefused.
 
-    def with_learner(self, member: Member) -> Membership:
+    def with_learner(self, member: Member, *, returning: bool = False) -> Membership:
         """Adds a server without a vote (section 4.2.1). Ids of removed servers are refused."""
         if self.get(member.id) is not None:
             raise MembershipRefused("member-exists", f"{member.id} is a member already")
@@ -182,7 +182,7 @@ class Membership(Struct, frozen=True, array_like=True, forbid_unknown_fields=Tru
                 raise MembershipRefused("address-in-use", f"{each.id} has that address")
         if len(self.members) >= limits.MEMBERS_MAX:
             raise MembershipRefused("too-many-members", f"a cluster has at most {limits.MEMBERS_MAX} members")
-        learner = msgspec.structs.replace(member, voter=False, returning=False)
+        learner = msgspec.structs.replace(member, voter=False, returning=returning)
         return self._with([*self.members, learner])
 
     def with_standby(self, member_id: str) -> Membership:

@@ -13,7 +13,7 @@ import asyncio
 import logging
 import random
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
@@ -86,6 +86,8 @@ class Replica:
     ids differ never exchange messages.
     `recovery_proof` (wire/handshake.py): without it, members that a disaster recovery gave up do not stop.
     `on_sync` gets the seconds of each sync of the log. `backlog` is asked before each entry is applied.
+    `joiners` returns the peers that a disaster recovery expects. The leader adds each when it connects, and
+    promotes it. It adds none while a peer has another cluster's data: two leaders would compete for them.
     """
 
     def __init__(
@@ -105,6 +107,7 @@ class Replica:
         recovery_proof: RecoveryProof = lambda *_: b"",
         on_sync: Callable[[float], None] = lambda took_s: None,
         backlog: Callable[[], Backlog] = lambda: Backlog.NONE,
+        joiners: Callable[[], Sequence[Member]] = tuple,
     ) -> None:
         self._config = config
         self._log_store = log_store
@@ -127,6 +130,7 @@ class Replica:
             snapshot_sink=snapshot_sink,
             backlog=backlog,
             must_rejoin=config.must_rejoin,
+            joiners=lambda: () if self._transport.other_clusters() else joiners(),
         )
         self._transport = TcpTransport(
             config, self, rng=rng, tls=tls, listen_socket=listen_socket, recovery_proof=recovery_proof
@@ -163,7 +167,7 @@ class Replica:
         )
         self._memberships = core.state.known_memberships
         self._cluster_id = self._cluster_id_of(core.state)
-        addresses = self._config.addresses(*self._memberships)
+        addresses = {} if core.state.is_recovering else self._config.addresses(*self._memberships)
         await self._transport.start(
             core.state.incarnation, addresses, self._known_membership(core.state), _given_up(core.state)
         )
@@ -559,7 +563,7 @@ class Replica:
         Runs after sending, so that a removed member still learns of its removal.
         """
         state = core.state
-        told_of = state.membership_basis, self._cluster_id_of_data()
+        told_of = (state.membership_basis, state.is_recovering), self._cluster_id_of_data()
         if told_of == self._told_of:
             return
         self._told_of = told_of
@@ -568,7 +572,7 @@ class Replica:
         if (known, cluster_id) == (self._memberships, self._cluster_id):
             return
         self._cluster_id = cluster_id
-        addresses = self._config.addresses(*known) if known else {}
+        addresses = self._config.addresses(*known) if known and not state.is_recovering else {}
         self._transport.reach(addresses, self._known_membership(state), _given_up(state))
         if known != self._memberships:
             self._memberships = known
@@ -579,6 +583,9 @@ class Replica:
                 callback(state.membership)
 
     def _cluster_id_of(self, state: State) -> str:
+        if state.is_recovering:
+            # Without an id, it would pass for an empty node, and another recovered node would admit it.
+            return state.incarnation.hex()
         return self._cluster_id_of_data() if state.has_joined else ""
 
     def _known_membership(self, state: State) -> KnownMembership:

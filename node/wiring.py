@@ -116,7 +116,7 @@ from node.upkeep.expiry_pause import ExpiryPause
 from node.upkeep.leadership import Leadership
 from node.upkeep.membership import MembershipWatch
 from node.upkeep.quotas import Quotas
-from node.upkeep.recovery import recovery_proof
+from node.upkeep.recovery import joiners, recovery_proof
 from node.upkeep.request_expiry import RequestExpiry
 from node.upkeep.resources import ResourceWatch, few_open_files
 from node.upkeep.retention_expiry import RetentionExpiry, check_time
@@ -182,6 +182,7 @@ class Services:
             recovery_proof=lambda *ids: recovery_proof(self.signing.log_key(), *ids),
             on_sync=self.metrics.syncs.observe,
             backlog=partial(backlog_of, store.engine),
+            joiners=partial(joiners, config, store),
         )
 
     def _wire_ledger(self, config: Config, store: Store, replica: Replica) -> None:

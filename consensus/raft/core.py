@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import assert_never
 
 from consensus import limits, membership
@@ -77,6 +77,7 @@ class RaftCore:
         snapshot_sink: SnapshotSink | None = None,
         backlog: Callable[[], Backlog] = lambda: Backlog.NONE,
         must_rejoin: bool = False,
+        joiners: Callable[[], Sequence[Member]] = tuple,
     ) -> None:
         if log.last_index == 0:
             log.append_new(0, Kind.NO_OP, b"")
@@ -114,7 +115,9 @@ class RaftCore:
         self._proposals = Proposals()
         self.reads = Reads(state, self.replication, read_lease)
         self.transfer = Transfer(state, self.replication, self.reads)
-        self.changes = MembershipChanges(state, self.replication, self._proposals, self.reads, self.transfer)
+        self.changes = MembershipChanges(
+            state, self.replication, self._proposals, self.reads, self.transfer, joiners
+        )
         self._resume()
 
     def _resume(self) -> None:

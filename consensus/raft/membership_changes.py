@@ -6,6 +6,8 @@ automatically, and lets a removed leader step down.
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
+
 from consensus import membership
 from consensus.log.record import Kind
 from consensus.membership import Member, Membership, MembershipRefused
@@ -18,7 +20,10 @@ from consensus.raft.transfer import Transfer
 
 
 class MembershipChanges:
-    """Changes the membership. A requested change completes with None, or with OutcomeUnknown."""
+    """Changes the membership. A requested change completes with None, or with OutcomeUnknown.
+
+    `joiners` returns the servers that become voters without a request, after a disaster recovery.
+    """
 
     def __init__(
         self,
@@ -27,12 +32,14 @@ class MembershipChanges:
         proposals: Proposals,
         reads: Reads,
         transfer: Transfer,
+        joiners: Callable[[], Sequence[Member]],
     ) -> None:
         self._state = state
         self._replication = replication
         self._proposals = proposals
         self._reads = reads
         self._transfer = transfer
+        self._joiners = joiners
         self._departs_by: float | None = None
 
     def add_learner(self, member: Member, completion: Completion) -> None:
@@ -153,8 +160,30 @@ class MembershipChanges:
                 return
             if member.returning and self.may_be_promoted(member.id) and self._return_vote(member.id):
                 return
+        if self._admit_joiner():
+            return
         if state.locations:
             self._record_locations()
+
+    def _admit_joiner(self) -> bool:
+        """Adds a server that a disaster recovery expects; returns whether the change began.
+
+        The server must be connected, because a member that never comes would hold up every erasure.
+        """
+        state, present = self._state, self._state.membership
+        waiting = state.connected - present.ids
+        # A joiner must get a snapshot, because the entries before the recovery belong to another cluster id.
+        if not waiting or not 0 < present.recovered_at < state.log.first_index:
+            return False
+        for member in self._joiners():
+            if member.id in waiting:
+                try:
+                    changed = present.with_learner(member, returning=True)
+                except MembershipRefused:  # It was removed, or another member has its address.
+                    continue
+                self._change(changed, None)
+                return True
+        return False
 
     def _record_locations(self) -> None:
         """Appends a membership entry with the new address of one member that has moved.

@@ -139,6 +139,12 @@ class State:
             return self.node_id in applied.membership.retired
         return own.incarnation in (b"", self.incarnation)
 
+    @property
+    def is_recovering(self) -> bool:
+        """Whether this node has yet to apply its own disaster recovery, which changes the cluster id."""
+        membership = self.membership
+        return 0 < self.last_applied <= membership.recovered_at and membership.ids == {self.node_id}
+
     # Incarnations (membership.py).
 
     @property

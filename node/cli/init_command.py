@@ -18,6 +18,7 @@ from node.access.first_token import first_token_of
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.config import ConfigInvalid, Peer, address, check_data_path, check_identifier, is_loopback
 from node.trust.keys.signing_keys import create_log_key
+from node.upkeep.recovery import RECOVERED_VOTERS
 from stele.common.drafts import one_writer
 from stele.common.files import NotPrivate, read_private, write_private, write_whole
 from stele.common.text import decode
@@ -39,6 +40,7 @@ def init(
     data_dir: Path = Path("/var/lib/stele"),
     config_dir: Path = Path("/etc/stele"),
     log_key: Path | None = None,
+    survivor: str | None = None,
 ) -> int:
     """Create settings, certificates, keys, and an administrator's token for a cluster.
 
@@ -65,7 +67,11 @@ def init(
         copying them, give the same folder as for --out.
     log_key
         File with the log key of a cluster that is restored from a backup or taken over by a standby, or the
-        pkcs11: URI of that key. Default: create a new key.
+        pkcs11: URI of that key. Default: create a new key. Name three nodes, and restore on one of them: the
+        other two join by themselves.
+    survivor
+        After the loss of a majority: the only node in the folder that stays, for steled recover. Its settings
+        get the new nodes as peers. The former settings of all nodes are kept as ID.toml.former.
     """
     try:
         check_identifier("cluster", cluster)
@@ -77,7 +83,9 @@ def init(
         if not new:
             raise ConfigInvalid("nodes: name at least one, such as n0,zone-a,10.0.1.11")
         members = _members(out, cluster)
-        written = _write(members, new, cluster, out, data_dir, config_dir, log_key)
+        if survivor is not None and survivor not in [each.id for each in members]:
+            raise ConfigInvalid(f"survivor: {out} has no settings of a node {survivor}")
+        written = _write(members, new, cluster, out, data_dir, config_dir, log_key, survivor)
     except ConfigInvalid as error:
         return fail(str(error), EXIT_USAGE)
     except (certificates.CertificatesFailed, NotPrivate) as error:
@@ -87,8 +95,8 @@ def init(
     sys.stdout.write("".join(f"{each}\n" for each in written))
     sys.stdout.flush()
     is_first = out / "log-key.pem" in written
-    sys.stderr.write(_next_steps(new, out.absolute(), config_dir, is_first, log_key is not None))
-    if len(members) == 1:
+    sys.stderr.write(_next_steps(new, out.absolute(), config_dir, is_first, log_key is not None, survivor))
+    if len(members) == 1 and survivor is None:
         settings = _toml({"join": True, "peers": [str(each) for each in (*members, *new)]})
         sys.stderr.write(
             f"Afterwards, change these settings of {members[0].id}. Otherwise it cannot rejoin after losing "
@@ -97,16 +105,27 @@ def init(
     return EXIT_OK
 
 
-def _next_steps(new: Sequence[Peer], out: Path, config_dir: Path, is_first: bool, restores: bool) -> str:
-    """Instructions for a new cluster, a restored one, or further nodes."""
+def _next_steps(
+    new: Sequence[Peer], out: Path, config_dir: Path, is_first: bool, restores: bool, survivor: str | None
+) -> str:
+    """Instructions for a new cluster, a restored or recovered one, or further nodes."""
     lines = ["", "Next, to restore a backup:" if restores else "Next:"]
+    grows = len(new) + (survivor is not None) == RECOVERED_VOTERS and (restores or survivor is not None)
+    wait = "stele cluster status --wait" + (f" --voters {RECOVERED_VOTERS}" if grows else "")
+    if survivor is not None:
+        config = shlex.quote(str(config_dir / f"{survivor}.toml"))
+        lines += [
+            f"  On the host of {survivor}, stop the node, and copy {survivor}.toml to {config_dir}. Then:",
+            f"    steled recover --config {config} --reason REASON",
+            f"    steled serve --config {config}",
+        ]
     for node in new:
         config = shlex.quote(str(config_dir / f"{node.id}.toml"))
         lines.append(f"  On {node.raft_host}:")
         if out.resolve() != config_dir.resolve():
             files = f"ca.pem, log-key.pem, {node.id}.pem, {node.id}-key.pem and {node.id}.toml"
             lines.append(f"    copy {files} to {config_dir}, owned by the node's user")
-        if restores:
+        if restores and node == new[0]:
             lines.append(f"    steled restore BACKUPS --config {config} --policy POLICY --reason REASON")
         lines.append(f"    steled serve --config {config}")
     if is_first:
@@ -115,10 +134,13 @@ def _next_steps(new: Sequence[Peer], out: Path, config_dir: Path, is_first: bool
             "  On this machine:",
             f"    export STELE_ENDPOINTS={shlex.quote(','.join(node.http_url for node in new))}",
             f"    export STELE_CA_FILE={shlex.quote(str(out / 'ca.pem'))} STELE_TOKEN_FILE={token}",
-            "    stele cluster status --wait",
+            f"    {wait}",
         ]
     else:
-        lines.append("  Then add each node with stele cluster add.")
+        lines.append(f"  Then run {wait}" if grows else "  Then add each node with stele cluster add.")
+    if restores and len(new) > 1:
+        others = "become voters by themselves" if grows else "wait for stele cluster add"
+        lines.append(f"Restore on one node only. The others {others}.")
     if restores:
         lines.append(
             "A restored cluster keeps the API tokens of its backup. The new admin.token is NOT valid, unless "
@@ -144,19 +166,21 @@ def _node(text: str, http_port: int, raft_port: int) -> Peer:
 
 
 def _write(
-    members: Sequence[Peer],
+    found: Sequence[Peer],
     new: Sequence[Peer],
     cluster: str,
     out: Path,
     data_dir: Path,
     config_dir: Path,
     log_key: Path | None,
+    survivor: str | None,
 ) -> list[Path]:
     """Write the settings, keys and certificates for the `new` nodes to `out`; return the new files.
 
-    Raises ConfigInvalid, CertificatesFailed and OSError.
+    `found` are the nodes in `out`. Raises ConfigInvalid, CertificatesFailed and OSError.
     """
-    known = sorted({each.id for each in members} & {each.id for each in new})
+    members = [each for each in found if survivor in (None, each.id)]
+    known = sorted({each.id for each in found} & {each.id for each in new})
     if known:
         raise ConfigInvalid(
             f"nodes: the cluster in {out} has {', '.join(known)} already. Name only new nodes; to create all "
@@ -183,7 +207,7 @@ def _write(
     key = None if log_key is None else _key_file(log_key)
     out.mkdir(parents=True, exist_ok=True, mode=0o700)
     with one_writer(out / "admin.token"):
-        if _members(out, cluster) != members:
+        if _members(out, cluster) != found:
             raise ConfigInvalid(f"out: another command has added nodes to {out}: check its files")
         before = set(out.glob("*"))
         hosts = {each.id: [each.raft_host] for each in new}
@@ -212,7 +236,22 @@ def _write(
                 "peers": [str(peer) for peer in peers],
             }
             write_whole(out / f"{each.id}.toml", _toml(settings).encode())
+        if survivor is not None:
+            _keep_only(out, survivor, found, peers)
         return sorted(set(out.glob("*")) - before)
+
+
+def _keep_only(out: Path, survivor: str, former: Sequence[Peer], peers: Sequence[Peer]) -> None:
+    """Give the survivor its new peers, and set the former nodes' settings aside. Raises OSError."""
+    for each in former:
+        path = out / f"{each.id}.toml"
+        content = path.read_bytes()
+        write_whole(path.with_suffix(".toml.former"), content)
+        if each.id == survivor:
+            settings = tomllib.loads(decode(content)) | {"join": True, "peers": [str(peer) for peer in peers]}
+            write_whole(path, _toml(settings).encode())
+        else:
+            path.unlink()
 
 
 def _key_file(log_key: Path) -> bytes:

@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -52,6 +52,12 @@ from storage.versions.format_upgrade import Progress
 RECOVERIES_TABLE = "recoveries"
 """A table of the ledger $system that records recoveries: who, when, lost members and shared blocks."""
 
+RECOVERED_VOTERS = 3
+"""A recovered cluster grows by itself if `peers` names exactly this many nodes, apart from former members.
+
+With another number, some of the nodes may be meant as standbys.
+"""
+
 
 class NotRecovered(Exception):
     """The recovery was refused, and changed nothing. The message says what to do."""
@@ -67,6 +73,7 @@ class Recovery(NamedTuple):
     share blocks beyond `shared`. `loss`: a message that says which synced writes the database had lost, and
     where a copy of its files from before the recovery is kept.
     `counters`: the serial and identity columns, which may repeat the numbers of lost writes.
+    `joining`: the new nodes that become voters when they start.
     """
 
     is_copy: bool
@@ -77,6 +84,7 @@ class Recovery(NamedTuple):
     has_unapplied: bool = False
     loss: str | None = None
     counters: tuple[str, ...] = ()
+    joining: tuple[str, ...] = ()
 
 
 class Rebuilt(NamedTuple):
@@ -137,10 +145,11 @@ def recover(
                 "majority were, set accept_erasures_until. If the leader was compromised, add "
                 "--discard-future-entries"
             )
+        joining = _joining(config, members)
         # Recovered, and not started since.
         is_recovered = members.ids == {config.node_id} and store.checkpoints.cosigner_keys() is None
         if is_recovered and log_key is None and discard_from is None and loss is None and rebuilt is None:
-            return Recovery(True, ())
+            return Recovery(True, (), joining=joining)
         is_copy = not holds_own_key(config, store)
         silent: tuple[str, ...] = ()
         if not is_recovered and is_copy:
@@ -160,7 +169,6 @@ def recover(
             store.checkpoints.forget_cosigner_keys()
         # No leader will ever replace it, and erasures wait while it exists.
         directory.remove(config.data_dir / directory.RECEIVED)
-        member = Member(id=own.id, zone=own.zone, host=own.raft_host, port=own.raft_port, http=own.http_url)
         lost = [each.id for each in others]
         if future is not None:
             reason += f" (log entries were discarded, the first one dated {format_time(future.at_us)})"
@@ -176,8 +184,8 @@ def recover(
             reason += f" (unapplied log entries were discarded, from index {discard_from} on)"
         ledgers = [each for each in store.ledgers() if each.name not in OWN_LEDGERS]
         counters = tuple(_counted_columns(store))
-        note = _note(own, lost, reason, log_key, unapplied_us, ledgers)
-        make_only_voter(store.raft_rows, member, note, discard_from=discard_from)
+        note = _note(own, lost, joining, reason, log_key, unapplied_us, ledgers)
+        make_only_voter(store.raft_rows, _member(own), note, discard_from=discard_from)
         if rebuilt is None:
             store.raft_rows.keep_mark(data_dir)
         (data_dir / directory.STORE / RESTORE_MARK).unlink(missing_ok=True)
@@ -185,9 +193,33 @@ def recover(
     finally:
         store.close()
     shared = {each.name: each.size - 1 for each in ledgers}
-    return Recovery(
-        is_copy, tuple(lost), log_key is not None, silent, shared, unapplied_us is not None, loss, counters
-    )
+    is_reset, has_unapplied = log_key is not None, unapplied_us is not None
+    return Recovery(is_copy, tuple(lost), is_reset, silent, shared, has_unapplied, loss, counters, joining)
+
+
+def _member(peer: Peer) -> Member:
+    return Member(id=peer.id, zone=peer.zone, host=peer.raft_host, port=peer.raft_port, http=peer.http_url)
+
+
+def _joining(config: Config, members: Membership) -> tuple[str, ...]:
+    """The ids of the peers that will join the recovered cluster by themselves."""
+    new = tuple(peer.id for peer in config.other_peers if peer.id not in {*members.ids, *members.retired})
+    return new if 1 + len(new) == RECOVERED_VOTERS else ()
+
+
+def joiners(config: Config, store: Store) -> list[Member]:
+    """The peers that the newest recovery expects as voters. They may have joined already."""
+    newest = max(_records(store), key=lambda each: parse_time(each["at"]), default={})
+    return [_member(peer) for peer in config.other_peers if peer.id in newest.get("joining", ())]
+
+
+def check_recoverable(config: Config, store: Store, *, reset_log_key: bool) -> None:
+    """Raise what `recover` would raise for wrong keys or a used id, before a restore's long checks."""
+    if not reset_log_key:
+        check_log_key(config, store, reset=False, discards_unapplied=False)
+    if not holds_own_key(config, store):
+        _check_new(config, _members_of(config, store))
+        _check_key(config, store)
 
 
 def check_request(config: Config, reason: str) -> Peer:
@@ -241,12 +273,26 @@ def recovery_times(store: Store) -> list[int]:
     In microseconds since the epoch. Later blocks may come from log entries that the former cluster never
     committed.
     """
+    found = _records(store)
+    return sorted((parse_time(each.get("committed_until", each["at"])) for each in found), reverse=True)
+
+
+def _records(store: Store) -> list[dict[str, Any]]:
+    """The documents that record the cluster's recoveries."""
     info = store.ledger(SYSTEM_LEDGER)
     view = None if info is None else store.view(SYSTEM_LEDGER)
     if view is None or view.table(RECOVERIES_TABLE) is None:
         return []
-    found = [msgspec.json.decode(each.payload) for each in view.scan(RECOVERIES_TABLE).revisions]
-    return sorted((parse_time(each.get("committed_until", each["at"])) for each in found), reverse=True)
+    return [msgspec.json.decode(each.payload) for each in view.scan(RECOVERIES_TABLE).revisions]
+
+
+def unproved_recoveries(store: Store, signed_size: int) -> Iterator[str]:
+    """The time, node and reason of each recovery after the first `signed_size` blocks of $system."""
+    view = store.view(SYSTEM_LEDGER)
+    for each in view.scan(RECOVERIES_TABLE).revisions if view.table(RECOVERIES_TABLE) else ():
+        if each.seq >= signed_size:
+            found = msgspec.json.decode(each.payload)
+            yield f"at {found['at']} on {found['node']}, for the reason {found['reason']!r}"
 
 
 def recovery_proof(log_key: Ed25519PrivateKey | None, recovered_id: str, lost_id: str) -> bytes:
@@ -399,6 +445,7 @@ def _check_stopped(config: Config, members: Membership, others: list[Member]) ->
 def _note(
     own: Peer,
     lost: list[str],
+    joining: tuple[str, ...],
     reason: str,
     log_key: str | None,
     unapplied_us: int | None,
@@ -418,6 +465,8 @@ def _note(
         "at": format_time(at),
         "last_shared_seq": shared,
     }
+    if joining:
+        members["joining"] = list(joining)
     if unapplied_us is not None and 0 < unapplied_us <= at:
         members["committed_until"] = format_time(unapplied_us - 1)
     document = canonicalize(members)

@@ -13,6 +13,7 @@ from typing import Annotated
 import msgspec
 from cyclopts import App, Parameter
 
+from stele.cli.after_recovery import read_recovery, steps_left
 from stele.cli.alarms import member_alarms
 from stele.cli.cluster_checks import Check, Finding, judge, lacks_outside_evidence
 from stele.cli.connection import SESSION, Flag, Output, Session
@@ -44,6 +45,7 @@ def cluster_status(
     lose: str | None = None,
     wait: Flag = False,
     allow_lost_keys: Flag = False,
+    voters: int = 0,
     wait_s: WaitS = None,
     session: Session = SESSION,
 ) -> int:
@@ -63,16 +65,23 @@ def cluster_status(
         cosigns, and no membership change is in progress. It does not wait for other alarms to end.
     allow_lost_keys
         With --wait, only warn of a voter whose cosigner key is lost or retired, as after a lost disk.
+    voters
+        With --wait, also wait until the cluster has this many voters, as after a recovery.
     wait_s
         Timeout for --wait, in seconds; then exit code 5.
         By default, it gives up after an hour without progress.
     """
+    if voters and not wait:
+        raise UsageError("--voters needs --wait")
     if wait and wait_s is not None:
         # No single call may take longer than the timeout.
         session = replace(session, timeout_s=min(session.timeout_s, max(wait_s, 1.0)))
     with session.open() as client:
         if wait:
-            status, led = wait_until_whole(client, session, wait_s, allow_lost_keys=allow_lost_keys), Exit.OK
+            status = wait_until_whole(
+                client, session, wait_s, allow_lost_keys=allow_lost_keys, voters_min=voters
+            )
+            led = Exit.OK
         else:
             status, led = _status_of(client)
     if lose is not None:
@@ -137,7 +146,7 @@ def check_cluster(
     """Check whether the cluster is fit for production, and name the remedy for each finding.
 
     The exit code is 4 if a check failed, and otherwise 5 if a check could not run. It needs the role auditor
-    or operator on the cluster.
+    or operator on the cluster. After a recovery, standard error lists the steps that are left.
 
     Parameters
     ----------
@@ -148,6 +157,7 @@ def check_cluster(
     """
     with session.open() as client:
         status, led = _status_of(client)
+        recovery = read_recovery(client) if led == Exit.OK else None
     if led != Exit.OK:
         status = msgspec.structs.replace(status, missing=None)  # The view may be that of a deposed leader.
     found = asyncio.run(gather_diagnostics(session, status))
@@ -158,6 +168,8 @@ def check_cluster(
             "note: no node knows of a witness, timestamps or recently saved checkpoints, so a rewritten "
             "history could go unnoticed; run stele checkpoint save every hour (docs/operate/install.md)"
         )
+    for step in steps_left(recovery, found):
+        complain(f"to do after the recovery: {step}")
     if save is not None:
         _save_diagnostics(save, found, findings)
     results = {each.result for each in findings}

@@ -93,7 +93,7 @@ def judge(found: Diagnostics, skipped: Collection[Check] = ()) -> list[Finding]:
         if check in skipped:
             findings.append(Finding(check, "skipped"))
         else:
-            passed = Finding(check, "passed", detail=_archive_age(found) if check == "backup" else "")
+            passed = Finding(check, "passed", detail=archive_age(found) if check == "backup" else "")
             findings += [each for each in faults if each.check == check] or [passed]
     return list(dict.fromkeys(findings))
 
@@ -173,7 +173,7 @@ def _succeeded_s(samples: list[Sample], kind: JobKind) -> float | None:
     return next((each.value for each in reports if each.labels["kind"] == kind), None)
 
 
-def _archive_age(found: Diagnostics) -> str:
+def archive_age(found: Diagnostics) -> str:
     """How recent the archive is; empty if the cluster has no archiver."""
     metrics = [each.metrics for each in found.nodes.values() if not isinstance(each.metrics, SteleError)]
     ages_s = [each.value for samples in metrics for each in _named(samples, "stele_archive_age_seconds")]

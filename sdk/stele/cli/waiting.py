@@ -137,7 +137,12 @@ def starting_members(connection: Connection, status: ClusterStatus) -> list[str]
 
 
 def wait_until_whole(
-    client: BlockingClient, connection: Connection, wait_s: float | None, *, allow_lost_keys: bool = False
+    client: BlockingClient,
+    connection: Connection,
+    wait_s: float | None,
+    *,
+    allow_lost_keys: bool = False,
+    voters_min: int = 0,
 ) -> ClusterStatus:
     """Wait until the leader reports full redundancy.
 
@@ -156,6 +161,8 @@ def wait_until_whole(
         bar.update(healthy, completed=healthy / max(1, sum(each.voter for each in status.members)))
         if status.missing is None:
             return f"{status.node} does not report what is missing; it may run an older version"
+        if (voters := sum(each.voter for each in status.members)) < voters_min:
+            return "; ".join([f"the cluster has {voters} of {voters_min} voters", *status.missing])
         if status.missing and all(_KEY_IS_LOST in each for each in status.missing):
             if not allow_lost_keys:
                 return "; ".join([*status.missing, "to do that after the wait, give --allow-lost-keys"])

@@ -184,3 +184,31 @@ def test_the_next_step_depends_on_what_was_created(
     assert "steled recover" in said
     assert "admin.token is NOT valid" in said
     assert str(tmp_path / "new" / "admin.token") not in said
+
+
+def test_a_restore_is_advised_on_one_of_three_nodes(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    init(tmp_path / "former", "old,zone-a,10.0.1.10")
+    assert init(tmp_path / "new", "--log-key", str(tmp_path / "former" / "log-key.pem"), *THREE) == 0
+    said = capsys.readouterr().err
+    assert said.count("steled restore") == 1
+    assert "--voters 3" in said
+    assert all(settings(tmp_path / "new", node_id).join for node_id in ("n0", "n1", "n2"))
+
+
+def test_a_survivor_keeps_its_settings_and_gets_new_peers(tmp_path: Path) -> None:
+    init(tmp_path, *THREE)
+    with (tmp_path / "n1.toml").open("a") as file:
+        file.write("cache_mib = 512\n")
+    before = {each.name: each.read_bytes() for each in tmp_path.glob("*.toml")}
+    new = ("n3,zone-a,10.0.1.11", "n4,zone-c,10.0.1.15")
+    assert init(tmp_path, "--survivor", "n9", *new) == 2
+    assert init(tmp_path, "--survivor", "n1", "n0,zone-a,10.0.1.14") == 2
+    assert init(tmp_path, "--survivor", "n1", *new) == 0
+    assert sorted(each.stem for each in tmp_path.glob("*.toml")) == ["n1", "n3", "n4"]
+    for node_id in ("n1", "n3", "n4"):
+        found = settings(tmp_path, node_id)
+        assert (found.join, [each.id for each in found.peers]) == (True, ["n1", "n3", "n4"])
+    assert settings(tmp_path, "n1").cache_mib == 512
+    assert {each.stem: each.read_bytes() for each in tmp_path.glob("*.former")} == before
