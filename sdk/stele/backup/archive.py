@@ -1,7 +1,7 @@
 """The log archive in a destination: segments, and the base backups that they continue.
 
     archive/id                                a random id, by which a cluster knows its destination
-    archive/bases/                            a repository of the base backups
+    archive/bases/                            a repository of the base backups, whose lineages repeat the id
     archive/log/<chain>/<folder>/<segment>    named <last>-<after>-<time>.seg
     archive/recipients/<chain>.json           the public keys for which a chain is encrypted
     archive/recipients/<chain>.mixed          says that an archiver has ignored those keys
@@ -44,7 +44,7 @@ from stele.backup.segment import (
     digest,
 )
 from stele.common.drafts import is_draft
-from stele.common.object_store import is_archived
+from stele.common.object_store import is_archived, list_names
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded, Recipients
 from stele.encryption.streams import decrypted, encrypting
 
@@ -142,6 +142,7 @@ class Archive:
             str(root / _BASES) if root else f"{self.place.rstrip('/')}/{_BASES}",
             create=create,
             missing_ok=True,
+            is_patient=repository.is_patient,
         )
 
     @classmethod
@@ -155,16 +156,22 @@ class Archive:
         return archive if archive.bases.manifests() or any(map(archive.end, archive.chain_ids())) else None
 
     def destination_id(self, known: str = "") -> str:
-        """The id of this destination. If it has none, it gets the id `known`, or else a random one."""
-        store = self._repository.store
+        """The id of this destination. If it has none, it gets `known`, a base's copy, or a random id."""
+        store = self._repository.quick_store
         with _failing(self._repository, _ID):
             with suppress(FileNotFoundError):
                 return bytes(obstore.get(store, _ID).bytes()).decode(errors="replace").strip()
+            known = known or self._copied_id()
             with suppress(AlreadyExistsError):  # Another archiver was faster.
                 self._repository.create(_ID, f"{known or secrets.token_hex(16)}\n".encode())
             if self._repository.root:
                 os.sync()
             return bytes(obstore.get(store, _ID).bytes()).decode().strip()
+
+    def _copied_id(self) -> str:
+        """The newest copy of the id, or "". A lifecycle rule expires the original before all else."""
+        lineages = map(self.bases.lineage, sorted(self.bases.lineage_ids(), reverse=True))
+        return next((each.destination for each in lineages if each and each.destination), "")
 
     def recorded_recipients(self) -> dict[str, tuple[str, ...]]:
         """The recipients by chain, oldest first. Pruned chains stay, to show which ones are outdated."""
@@ -237,7 +244,7 @@ class Archive:
     def has_base(self, backup: Backup) -> bool:
         """Whether a base's manifest is still there. Takes one request."""
         with _failing(self.bases, backup.manifest_path), suppress(FileNotFoundError):
-            obstore.head(self.bases.store, backup.manifest_path)
+            obstore.head(self.bases.quick_store, backup.manifest_path)
             return True
         return False
 
@@ -275,7 +282,7 @@ class Archive:
     def read(self, name: SegmentName) -> Segment:
         """Raises BackupInvalid if the segment is missing, or has changed."""
         try:
-            result = obstore.get(self._repository.store, name.path)
+            result = obstore.get(self._repository.quick_store, name.path)
             if result.meta["size"] > 2 * BODY_SIZE_BYTES_MAX:
                 raise SegmentInvalid("it is too large")
             content = bytes(result.bytes())
@@ -351,6 +358,4 @@ def _listing(repository: Repository, folder: str) -> list[str]:
             with suppress(FileNotFoundError), open_folder(repository.root, folder) as descriptor:
                 return sorted(os.listdir(descriptor))
             return []
-        found = obstore.list_with_delimiter(repository.store, folder)
-    paths = [*found["common_prefixes"], *(each["path"] for each in found["objects"])]
-    return sorted(each.rstrip("/").rpartition("/")[2] for each in paths)
+        return sorted(list_names(repository.store, folder))

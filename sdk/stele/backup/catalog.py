@@ -14,12 +14,7 @@ import obstore
 from obstore.exceptions import BaseError
 
 from stele.backup.destination import Destination
-from stele.backup.errors import (
-    BackupArchived,
-    BackupGone,
-    BackupInvalid,
-    RepositoryFailed,
-)
+from stele.backup.errors import BackupArchived, BackupGone, BackupInvalid, RepositoryFailed
 from stele.backup.manifests import (
     BACKUPS_FOLDER,
     LINEAGE_FOLDER,
@@ -37,9 +32,7 @@ from stele.backup.manifests import (
     is_lineage,
     is_manifest,
 )
-from stele.common.object_store import (
-    is_archived,
-)
+from stele.common.object_store import is_archived, list_objects
 
 _logger = logging.getLogger("stele.backup")
 
@@ -52,8 +45,10 @@ _HEAD_SIZE_BYTES = 4096
 class Catalog(Destination):
     """The manifests and lineages in a destination. All methods block for I/O, and raise RepositoryFailed."""
 
-    def __init__(self, place: str, *, create: bool = False, missing_ok: bool = False) -> None:
-        super().__init__(place, create=create, missing_ok=missing_ok)
+    def __init__(
+        self, place: str, *, create: bool = False, missing_ok: bool = False, is_patient: bool = False
+    ) -> None:
+        super().__init__(place, create=create, missing_ok=missing_ok, is_patient=is_patient)
         self.unreadable: dict[str, str] = {}
         """The backups whose manifest could not be decoded, and why, by id."""
         self.archived: set[str] = set()
@@ -67,8 +62,7 @@ class Catalog(Destination):
             # Other files, such as .DS_Store, come from programs that showed or copied the folder.
             return sorted(
                 Manifest(name[1], bool(name[2]), name[0], each["size"], each["last_modified"].timestamp())
-                for page in obstore.list(self.store, BACKUPS_FOLDER)
-                for each in page
+                for each in list_objects(self.store, BACKUPS_FOLDER)
                 if (name := is_manifest(each["path"]))
             )
         except (BaseError, OSError) as error:
@@ -77,6 +71,13 @@ class Catalog(Destination):
     def manifests(self) -> dict[str, Manifest]:
         """List the manifests by id, oldest first, without reading them."""
         return {each.id: each for each in self._list_manifests() if each.size_bytes != len(NOTICE)}
+
+    def check_not_pruned(self, backup: Backup) -> None:
+        """Raise BackupGone if a backup's manifest is gone. That explains a missing file or segment."""
+        if backup.id not in self.manifests():
+            raise BackupGone(
+                f"{self.place}: the backup {backup.id} was pruned while this command ran: repeat the command"
+            )
 
     def _load(self, manifest: Manifest) -> Backup | None:
         """Read a manifest. Returns None if it is gone, is a placeholder, or was added to `unreadable`."""

@@ -54,7 +54,7 @@ class Chain(NamedTuple):
     def __str__(self) -> str:
         first, last = self.bases[0], self.bases[-1]
         times = f"{format_time(first.link.at_us)} to {format_time(self.until_us)}"
-        return f"{times} (newest base {last.backup.id} of {last.backup.node})"
+        return f"{times} (newest base {last.backup.label})"
 
 
 class Source(NamedTuple):

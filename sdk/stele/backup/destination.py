@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Set
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -13,18 +14,14 @@ from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedEr
 from obstore.store import LocalStore, MemoryStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, find_files, list_files, replace_file
-from stele.backup.errors import (
-    RepositoryFailed,
-    RepositoryUnreachable,
-)
-from stele.backup.manifests import (
-    BACKUPS_FOLDER,
-    FILES_FOLDER,
-)
+from stele.backup.errors import RepositoryFailed, RepositoryUnreachable
+from stele.backup.manifests import BACKUPS_FOLDER, FILES_FOLDER
 from stele.common.local_paths import BACKUP_SCHEMES, path_unless_url
 from stele.common.object_store import (
+    PATIENT_RETRIES,
     explain,
     is_unsupported,
+    list_objects,
     open_store,
     open_writer,
 )
@@ -35,16 +32,27 @@ if TYPE_CHECKING:
 REQUESTS_MAX = 16
 """The number of small requests that an object store gets at the same time."""
 
+_SMALL_SIZE_BYTES_MAX = 1 << 20
+_SMALL_LIMIT_S = 10
+"""How long a request for a small object waits for a response."""
+
+_PATIENT_LIMIT_S = 60
+"""How long a patient reader waits for a response, which leaves time for retries."""
+
 
 class Destination:
     """A directory or bucket, whose objects can be listed, written and deleted. All methods block for I/O."""
 
-    def __init__(self, place: str, *, create: bool = False, missing_ok: bool = False) -> None:
+    def __init__(
+        self, place: str, *, create: bool = False, missing_ok: bool = False, is_patient: bool = False
+    ) -> None:
         """`place`: a directory, or a URL such as s3://bucket/folder.
 
         `create` makes a missing directory. Otherwise `missing_ok` reads it as empty, like a bucket's folder.
+        `is_patient` retries failed requests for minutes, once the store has been reached.
         """
         self.place = place
+        self.is_patient = is_patient
         self._has_conditional_writes = True
         if not place or place.startswith("memory:"):
             raise RepositoryFailed(
@@ -55,6 +63,9 @@ class Destination:
             self.store: ObjectStore
             if not self._is_local:
                 self.store = open_store(place)
+                if is_patient:
+                    self._check_reachable()
+                    self.store = open_store(place, limit_s=_PATIENT_LIMIT_S, retry_config=PATIENT_RETRIES)
             elif create or Path(place).exists():
                 # Backups hold all contents, so other users must not read them.
                 Path(place).mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -68,14 +79,28 @@ class Destination:
         # A file:// URL is a directory, too.
         self.root = Path(self.store.prefix or "/") if isinstance(self.store, LocalStore) else None
 
+    def _check_reachable(self) -> None:
+        """Fail at once on a wrong address, which the store would retry like an outage."""
+        try:
+            obstore.head(self.store, BACKUPS_FOLDER)
+        except (BaseError, OSError) as error:
+            if explain(error).is_unreachable:
+                raise
+
+    @cached_property
+    def quick_store(self) -> ObjectStore:
+        """The store with a short time limit, for requests that upload little and list nothing."""
+        if self.is_patient or isinstance(self.store, LocalStore | MemoryStore):
+            return self.store
+        return open_store(self.place, limit_s=_SMALL_LIMIT_S)
+
     def _list(self, folder: str) -> Iterator[StoredFile]:
         """The files below a folder, except links. Raises BaseError and OSError."""
         if self.root:
             return list_files(self.root, folder)
         return (
             StoredFile(each["path"], each["size"], each["last_modified"].timestamp())
-            for page in obstore.list(self.store, folder)
-            for each in page
+            for each in list_objects(self.store, folder)
         )
 
     def _find(self, database: str, paths: Set[str]) -> list[StoredFile]:
@@ -83,7 +108,7 @@ class Destination:
 
         def find(path: str) -> StoredFile | None:
             try:
-                found = obstore.head(self.store, path)
+                found = obstore.head(self.quick_store, path)
             except FileNotFoundError:
                 return None
             return StoredFile(path, found["size"], found["last_modified"].timestamp())
@@ -144,9 +169,10 @@ class Destination:
                 raise
 
     def _put_if_absent(self, path: str, content: bytes, *, is_unique: bool) -> None:
+        store = self.quick_store if len(content) <= _SMALL_SIZE_BYTES_MAX else self.store
         if self._has_conditional_writes:
             try:
-                obstore.put(self.store, path, content, mode="create")
+                obstore.put(store, path, content, mode="create")
             except (BaseError, NotImplementedError) as error:
                 if not is_unsupported(error):
                     raise
@@ -155,6 +181,6 @@ class Destination:
                 return
         # Without conditional writes, only backups with the same millisecond in their ids can collide.
         if is_unique or all(each.path != path for each in self._list(BACKUPS_FOLDER)):
-            obstore.put(self.store, path, content)
+            obstore.put(store, path, content)
         if not is_unique and bytes(obstore.get(self.store, path).bytes()) != content:
             raise AlreadyExistsError(f"another backup has written {path}: make this one again")

@@ -24,7 +24,7 @@ from stele.backup.recipients import (
     recipients_so_far,
     unrecorded_recipients,
 )
-from stele.backup.repository import Backup, BackupInvalid, ChainLink, RepositoryFailed
+from stele.backup.repository import Backup, BackupInvalid, ChainLink, Lineage, RepositoryFailed
 from stele.backup.segment import Head, SegmentInvalid, Served, check_body
 from stele.client import BlockingClient, ServerFailed, SteleError, Unavailable
 from stele.common.errors import UsageError
@@ -110,6 +110,7 @@ class Archiver:
         self._report = report
         self._outlines: dict[str, Backup | None] = {}
         """The manifests that were read, by id."""
+        self._warned_until_us = 0
 
     def run(self, stopped: threading.Event) -> None:
         """Archive until `stopped` is set.
@@ -242,12 +243,27 @@ class Archiver:
                     chain.size_bytes = 0
                 if self._is_whole_due or _is_base_due(chain):
                     self._take_base(chain, stopped)
+                self._warn_of_other_chains(chain)
             except _FAILURES as error:
                 self._report(f"warning: cannot take a base backup; retrying in {pause_s:.0f} s: {error}")
                 stopped.wait(pause_s)
                 pause_s = min(2 * pause_s, _BASE_RETRY_S_MAX)
             else:
                 return
+
+    def _warn_of_other_chains(self, chain: _Chain) -> None:
+        """Warn of chains that have grown since this chain's first base, and since the last warning."""
+        if len(self._archive.chain_ids()) < 2:  # This saves reading the manifests.
+            return
+        chains = [each for each in read_chains(self._archive) if each.bases]
+        own = next((each for each in chains if each.id == chain.position.chain), None)
+        for each in chains:
+            if own and each != own and each.until_us > max(own.bases[0].link.at_us, self._warned_until_us):
+                self._warned_until_us = each.until_us
+                self._report(
+                    f"warning: another cluster archives into {self._archive.place}, from {each}. If it is a "
+                    "rehearsal, give it a separate destination: see docs/operate/backup.md#diverged-histories"
+                )
 
     def _take_base(self, chain: _Chain, stopped: threading.Event) -> None:
         size_bytes = chain.size_bytes
@@ -265,6 +281,7 @@ class Archiver:
         continues = chain.base.link.continues if chain.base else self._continued(head)
         link = ChainLink(head.chain, head.at_us, continues)
         backup = self._archive.bases.complete(msgspec.structs.replace(backup, link=link))
+        self._archive.bases.set_lineage(backup, Lineage(destination=self._destination))
         chain.base = Base(backup, link)
         chain.size_bytes -= size_bytes
         self._is_whole_due = False
@@ -290,7 +307,7 @@ class Archiver:
         return found
 
     def _newest_base(self, position: ArchivePosition) -> Base | None:
-        """The chain's newest base, if its segments reach `position`."""
+        """The chain's newest base, if it has all its files and its segments reach `position`."""
         bases = self._archive.bases
         for manifest in reversed(bases.manifests().values()):
             if manifest.id not in self._outlines:
@@ -298,7 +315,8 @@ class Archiver:
             backup = self._outlines[manifest.id]
             if backup and backup.link and backup.link.chain == position.chain:
                 reached = reach_of(self._archive, [base := Base(backup, backup.link)]).get(backup.id)
-                return base if reached and reached.last >= (position.after or 0) else None
+                is_reached = reached is not None and reached.last >= (position.after or 0)
+                return base if is_reached and bases.lists_files(backup) else None
         return None
 
 

@@ -13,9 +13,8 @@ from typing import Annotated, Any, NamedTuple
 import msgspec
 from msgspec import UNSET, Meta, UnsetType
 
-from stele.backup.errors import (
-    BackupGone,
-)
+from stele.backup.errors import BackupGone
+from stele.format.times import format_time
 from stele.wire.cluster import JournalEnd
 
 FORMAT = "stele-backup-1"
@@ -32,6 +31,7 @@ LINEAGE_FOLDER = "lineage"
 _ID = "[0-9]{8}T[0-9]{6}[.][0-9]{3}Z"
 is_manifest = re.compile(f"{BACKUPS_FOLDER}/({_ID})([.]age)?[.]json").fullmatch
 is_lineage = re.compile(f"{LINEAGE_FOLDER}/({_ID})[.]json").fullmatch
+_is_recovery = re.compile("(.+)-([0-9]{1,10})").fullmatch
 
 _UUID = "[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 _NAME = "[0-9]{6,20}[.](sst|log|blob)|(MANIFEST|OPTIONS)-[0-9]{6,20}|CURRENT|IDENTITY|rocksdict-config[.]json"
@@ -158,6 +158,15 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
     def manifest_path(self) -> str:
         return manifest_path_of(self.id, is_encrypted=bool(self.recipients))
 
+    @property
+    def label(self) -> str:
+        """The id and node, and the latest recovery, which tell an operator whose history this is."""
+        latest = max(self.recoveries, key=lambda each: generation([each]), default="")
+        if not (found := _is_recovery(latest)):
+            return f"{self.id} of {self.node}"
+        at = format_time(int(found[2]) * 1_000_000)
+        return f"{self.id} of {self.node} after a recovery on {found[1]} at {at}"
+
     def with_hash(self) -> Backup:
         unhashed = msgspec.json.encode(msgspec.structs.replace(self, sha256=""))
         return msgspec.structs.replace(self, sha256=hashlib.sha256(unhashed).hexdigest())
@@ -182,12 +191,14 @@ class Lineage(msgspec.Struct, frozen=True):
     `restores`: the times at which the cluster started from a backup, formatted as backup ids, or None if
     unknown. `concurrent`: the backups that ended while this one was made. `diverged_from`: earlier backups
     that this one does not continue. `journals`: where the cluster's journals ended just after the backup.
+    A base has only `destination`, a copy of its archive's id.
     """
 
     restores: tuple[str, ...] | None = None
     concurrent: tuple[str, ...] = ()
     diverged_from: tuple[str, ...] = ()
     journals: tuple[JournalEnd, ...] = ()
+    destination: str | UnsetType = UNSET
 
 
 def files_of(backups: Iterable[Backup]) -> Iterator[tuple[Backup, BackupFile]]:

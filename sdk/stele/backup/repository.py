@@ -57,12 +57,7 @@ from stele.backup.manifests import (
     with_less,
 )
 from stele.common.drafts import is_draft
-from stele.common.object_store import (
-    explain,
-    is_archived,
-    is_versioned,
-    read_pieces,
-)
+from stele.common.object_store import explain, is_archived, is_versioned, list_objects, read_pieces
 
 __all__ = [
     "ENCRYPTED_FORMAT",
@@ -165,6 +160,14 @@ class Repository(Catalog):
         """Whether all files of the backup exist with the right size."""
         return len(self._present(backup)) == len(backup.files)
 
+    def lists_files(self, backup: Backup) -> bool:
+        """Like `has_files`, but with one listing instead of a request for each file."""
+        try:
+            sizes = {each.path: each.size_bytes for each in self._list(f"{FILES_FOLDER}/{backup.database}")}
+        except (BaseError, OSError) as error:
+            raise self.failure(error) from error
+        return all(sizes.get(backup.path_of(each)) == each.stored.size_bytes for each in backup.files)
+
     def complete(self, backup: Backup) -> Backup:
         """Write the backup's manifest, after all its files.
 
@@ -251,7 +254,7 @@ class Repository(Catalog):
     def _delete_manifests(self, ids: Iterable[str]) -> None:
         """Delete backups' manifests, and any unencrypted placeholders. Raises BaseError and OSError."""
         wanted = {manifest_path_of(each, is_encrypted=kind) for each in ids for kind in (False, True)}
-        listed = {each["path"] for page in obstore.list(self.store, BACKUPS_FOLDER) for each in page}
+        listed = {each["path"] for each in list_objects(self.store, BACKUPS_FOLDER)}
         self._delete(sorted(wanted & listed, reverse=True))
 
     def _all_backups(self) -> Iterator[Backup]:

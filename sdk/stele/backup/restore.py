@@ -91,6 +91,9 @@ def restore(
         raise NotWritten(refusal)
     try:
         _restore(partial(_content, repository, backup, keys), backup, directory, progress)
+    except BackupInvalid:
+        repository.check_not_pruned(backup)
+        raise
     except OSError as error:
         raise NotWritten(
             f"{error.filename or directory}: {error.strerror}; the backup has {backup.size_bytes} bytes"

@@ -199,6 +199,9 @@ def list_archive(archive: Archive, output: Output | None) -> None:
                 complain(f"warning: the base {backup.id} lacks a file or a segment: run stele backup verify")
     if output is not None:
         output.printer().items(rows, BASE_COLUMNS)
+        for chain in chains:
+            if chain.bases and chain.bases[-1].backup.recoveries:
+                complain(f"the chain {chain.id} is of a recovered cluster: {chain}")
     else:
         complain(
             f"the archive has {plural(len(rows), 'base')}: add --archive for the times that they restore"

@@ -26,14 +26,7 @@ from stele.backup.repository import (
     with_less,
 )
 from stele.backup.restore import restore
-from stele.cli.archives import (
-    archive_in,
-    follow,
-    list_archive,
-    plan_pruning,
-    unfollow,
-    verify_archive,
-)
+from stele.cli.archives import archive_in, follow, list_archive, plan_pruning, unfollow, verify_archive
 from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, readable_refusal, recipients_of
 from stele.cli.backup_places import (
     bytes_of,
@@ -47,10 +40,7 @@ from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
 from stele.cli.encryption import IdentityFiles, RecipientTexts
 from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import InputError, UsageError, complain
-from stele.client import (
-    MemberStatus,
-    SteleError,
-)
+from stele.client import MemberStatus, SteleError
 from stele.common.object_store import versioning_warning
 from stele.encryption import Identities
 from stele.format.wording import plural
@@ -210,7 +200,7 @@ def _point_out_histories(
     for histories in clusters:
         ends = [history[-1] for history in histories]
         if len(ends) > 1:
-            names = ", ".join(f"{each.id} of {each.node}" for each in ends)
+            names = ", ".join(each.label for each in ends)
             complain(
                 f"warning: {repository.place} holds {len(ends)} histories that may have diverged, as after a "
                 f"restore, recovery or rehearsal. They end with {names}. Each may have the only copy of some "

@@ -100,6 +100,8 @@ def create_erasure(
         complain(f"erased: block {made.seq} of ledger {ledger}")
         if wait:
             made = _until_complete(reached, made, wait_s)
+    if made.archived is not None:
+        complain("the archive keeps the content until stele backup prune deletes its bases and segments")
     _print(made, session)
 
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import os
 import re
+import threading
 from collections.abc import Iterator
-from itertools import product
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from itertools import chain, product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -16,7 +19,8 @@ from obstore.store import AzureStore, GCSStore, ObjectStore, S3Store, from_url
 from stele.common.store_settings import check_settings
 
 if TYPE_CHECKING:
-    from obstore import GetOptions, WritableFile
+    from obstore import GetOptions, ObjectMeta, WritableFile
+    from obstore.store import RetryConfig
 
 _TIME_LIMITS = {"TIMEOUT": "365days", "READ_TIMEOUT": "5min"}
 """Time limits that override the library's default of 30 s per request, including its content.
@@ -24,6 +28,9 @@ _TIME_LIMITS = {"TIMEOUT": "365days", "READ_TIMEOUT": "5min"}
 A download may take any time, as long as data arrives. READ_TIMEOUT also limits the upload of a part,
 because the answer comes after it.
 """
+
+PATIENT_RETRIES: RetryConfig = {"max_retries": 1_000, "retry_timeout": timedelta(minutes=5)}
+"""Retries for long work that one failed request would end. The library's ten retries take a few seconds."""
 
 _PIECE_SIZE_BYTES = 1 << 20
 _PART_SIZE_BYTES = 5 << 20
@@ -36,6 +43,8 @@ _PARTS_MAX = 4
 
 _SERVICES = {S3Store: "AWS", AzureStore: "AZURE", GCSStore: "GOOGLE"}
 """The prefix of each store's environment variables."""
+
+_environment_lock = threading.Lock()
 
 _OWN_SERVER = "for your own S3 server, give s3://bucket/folder and set AWS_ENDPOINT_URL to its address"
 _AUTHORITIES = "set SSL_CERT_FILE to a PEM file with the certificate of the server's authority"
@@ -61,8 +70,11 @@ class Failure(NamedTuple):
     is_unreachable: bool
 
 
-def open_store(url: str, **options: Any) -> ObjectStore:
-    """The store at a URL such as s3://bucket/folder, with its options. Raises BaseError and ValueError."""
+def open_store(url: str, *, limit_s: int | None = None, **options: Any) -> ObjectStore:
+    """The store at a URL such as s3://bucket/folder, with its options. Raises BaseError and ValueError.
+
+    `limit_s` shortens the wait for a response, unless the user has set READ_TIMEOUT.
+    """
     if "#" in url or "?" in url:  # obstore would ignore the rest, and use another folder.
         raise ValueError("a store's URL has no query or fragment: write ? as %3F, # as %23, and % as %25")
     if url.lstrip().lower().startswith("http:"):  # obstore would try WebDAV, and refuse it without TLS.
@@ -77,10 +89,44 @@ def open_store(url: str, **options: Any) -> ObjectStore:
         os.environ["STELE_S3_CHECKSUMS"] = "never"  # For later stores, also of child processes.
     if os.environ.get("STELE_S3_CHECKSUMS") != "never":
         os.environ.setdefault("AWS_CHECKSUM_ALGORITHM", "sha256")  # Object Lock refuses uploads without one.
-    store: ObjectStore = from_url(url, **options)
+    with _environment_lock:
+        default, names = _TIME_LIMITS["READ_TIMEOUT"], [f"{each}_READ_TIMEOUT" for each in _SERVICES.values()]
+        shortened = [each for each in names if limit_s and os.environ[each] == default]
+        os.environ.update(dict.fromkeys(shortened, f"{limit_s}s"))
+        try:
+            store: ObjectStore = from_url(url, **options)
+        finally:
+            os.environ.update(dict.fromkeys(shortened, default))
     if type(store) in _SERVICES:
         check_settings(_SERVICES[type(store)])
     return store
+
+
+def list_objects(store: ObjectStore, folder: str, after: str = "") -> Iterator[ObjectMeta]:
+    """The objects below a folder whose paths sort after `after`. Raises BaseError and OSError.
+
+    Some S3 servers truncate a listing without a continuation token, which obstore takes for its end.
+    """
+    while True:
+        last = after
+        pages = obstore.list(store, folder, offset=after) if after else obstore.list(store, folder)
+        for each in chain.from_iterable(pages):
+            if each["path"] > after:
+                last = max(last, each["path"])
+                yield each
+        if last == after or not isinstance(store, S3Store):
+            return
+        after = last
+
+
+def list_names(store: ObjectStore, folder: str) -> set[str]:
+    """The names of the objects and folders directly in a folder. Raises BaseError and OSError."""
+    found = obstore.list_with_delimiter(store, folder)
+    folders, objects = found["common_prefixes"], [each["path"] for each in found["objects"]]
+    # "0" is the character after "/", so it sorts after all that a folder contains.
+    if isinstance(store, S3Store) and (ends := [*objects, *(f"{each}0" for each in folders)]):
+        objects += [each["path"] for each in list_objects(store, folder, max(ends))]
+    return {each.removeprefix(f"{folder}/").partition("/")[0] for each in (*folders, *objects)}
 
 
 def read_pieces(store: ObjectStore, path: str, size_bytes: int) -> Iterator[bytes]:
@@ -102,9 +148,17 @@ def read_pieces(store: ObjectStore, path: str, size_bytes: int) -> Iterator[byte
                 raise
 
 
-def open_writer(store: ObjectStore, path: str) -> WritableFile:
+@contextmanager
+def open_writer(store: ObjectStore, path: str) -> Iterator[WritableFile]:
     """A new object. Its methods block, and raise BaseError and OSError."""
-    return obstore.open_writer(store, path, buffer_size=_PART_SIZE_BYTES, max_concurrency=_PARTS_MAX)
+    writer = obstore.open_writer(store, path, buffer_size=_PART_SIZE_BYTES, max_concurrency=_PARTS_MAX)
+    try:
+        yield writer
+    except BaseException as error:
+        with suppress(BaseError, OSError):  # Aborting the upload needs a permission of its own.
+            writer.__exit__(type(error), error, error.__traceback__)
+        raise
+    writer.close()
 
 
 def upload(store: ObjectStore, path: str, file: Path) -> None:
