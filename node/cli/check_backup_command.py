@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Annotated
@@ -16,7 +17,10 @@ from node import limits
 from node.cli.checking import report_document, show_progress
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.restore.checked_restore import CannotCheck, CheckedRestore, Report, read_policies
+from node.restore.choice import check_policies_early
 from node.restore.private_folder import Interrupted, private_folder
+from node.restore.rehearsals import Rehearsal, is_within, recording
+from node.restore.verifier import VerifierLost
 from stele.backup.chains import Source, choose, newest_of
 from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten
@@ -40,6 +44,7 @@ def check_backup(
     backup: str | None = None,
     identity: IdentityFiles = (),
     temp_dir: Path | None = None,
+    rehearsals: Path | None = None,
     json_output: Annotated[bool, Parameter(name="--json", negative="")] = False,
 ) -> int:
     """Restore a backup into a temporary folder, and verify its data and signatures.
@@ -61,6 +66,9 @@ def check_backup(
     temp_dir
         Where to create the temporary folder, which gets the whole database in plaintext. By default TMPDIR
         or /tmp.
+    rehearsals
+        A file to which a line is appended for each backup or base that passes. With that file, steled restore
+        skips the long checks of the same data. Keep it like the policy, outside the destination.
     json_output
         Print the report as one line of JSON.
     """
@@ -74,16 +82,26 @@ def check_backup(
         policies, identities = read_policies(policy), Identities.read(identity)
         if temp_dir is not None and not temp_dir.is_dir():
             raise CannotCheck(f"--temp-dir: there is no directory {temp_dir}")
-        with private_folder(temp_dir, "stele-check-backup-") as folder, show_progress() as show:
+        with (
+            _recorder(rehearsals, place) as record,
+            private_folder(temp_dir, "stele-check-backup-") as folder,
+            show_progress() as show,
+        ):
             for find in _sources(Repository(place), backup):
                 reports.append(report := Report())
                 try:
                     source = find(report.warnings.append)
                     report.backup = source.backup
-                    CheckedRestore(source, identities, policies, folder, report, show).run()
+                    if not json_output:  # That report has the result of fsck in any case.
+                        check_policies_early(source, policies)
+                    CheckedRestore(
+                        source, identities, policies, folder, report, show, stops_early=not json_output
+                    ).run()
                 except BackupInvalid as error:
                     report.data.add("backup", str(error))
                 directory.remove(folder / directory.STORE)
+                if report.passed:
+                    record(report.rehearsal())
     except Interrupted as interrupt:
         return fail("interrupted; the temporary folder was deleted", EXIT_BY_SIGNAL + interrupt.number)
     except (
@@ -93,6 +111,7 @@ def check_backup(
         FormatUnknown,
         NewerFormat,
         PermissionError,
+        VerifierLost,
     ) as error:
         return fail(str(error), EXIT_USAGE)
     except (NotWritten, DiskSpaceShort, StorageFailed, OSError) as error:
@@ -102,6 +121,19 @@ def check_backup(
         )
     sys.stdout.write(_as_json(reports) if json_output else make_visible("".join(map(_as_text, reports))))
     return EXIT_OK if all(each.passed for each in reports) else EXIT_FAILED
+
+
+@contextmanager
+def _recorder(path: Path | None, place: str) -> Iterator[Callable[[Rehearsal], None]]:
+    """Open the file of rehearsals before the long work. Raises CannotCheck."""
+    if path is not None and is_within(path, place):
+        raise CannotCheck(f"--rehearsals: keep {path} outside {place}, where a forger could change it")
+    with ExitStack() as stack:
+        try:
+            record = (lambda _: None) if path is None else stack.enter_context(recording(path))
+        except OSError as error:
+            raise CannotCheck(f"--rehearsals: {path}: {error.strerror or error}") from error
+        yield record
 
 
 def _sources(repository: Repository, backup: str | None) -> list[Callable[[Callable[[str], None]], Source]]:

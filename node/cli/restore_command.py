@@ -18,9 +18,11 @@ from node.cli.settings import SOURCES, ConfigFile
 from node.config import Config
 from node.restore.checked_restore import CannotCheck, read_policies
 from node.restore.choice import chosen, log_key_policies
-from node.restore.installation import Refused, install
+from node.restore.installation import Installation, Refused
 from node.restore.later_acts import LaterActs
 from node.restore.private_folder import Interrupted
+from node.restore.rehearsals import read_rehearsals
+from node.restore.verifier import VerifierLost
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from node.upkeep.recovery import NotRecovered, check_request, recover
 from stele.backup.chains import Source
@@ -56,6 +58,7 @@ _UNUSABLE = (
     SigningKeyInvalid,
     StoreInUse,
     UsageError,
+    VerifierLost,
 )
 
 
@@ -74,6 +77,7 @@ def restore_node(
     yes: _Flag = False,
     identity: IdentityFiles = (),
     reset_log_key: _Flag = False,
+    rehearsals: Path | None = None,
 ) -> int:
     """Make a new cluster of one node from an archive or a backup, after all nodes were lost.
 
@@ -105,6 +109,10 @@ def restore_node(
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
+    rehearsals
+        The file to which steled check-backup records what has passed. The restore prefers a base that it
+        names, and does not check that data again, apart from hashes of files, signatures and roots. So it
+        trusts the machine that has rehearsed. For other data, all checks run.
     """
     try:
         check_request(settings, reason)
@@ -114,7 +122,10 @@ def restore_node(
             source = chosen(settings, place, backup, until_us, _warn)
             identities = Identities.read(identity)
             confirm = partial(_confirmed_acts, source, identities, is_confirmed=yes)
-            lines = install(settings, source, identities, policies, confirm, show_progress)
+            passed = None if rehearsals is None else read_rehearsals(rehearsals, place, _warn)
+            lines = Installation(
+                settings, source, identities, policies, passed, backup is not None, reset_log_key, _warn
+            ).run(confirm, show_progress)
         _print(lines)
         try:
             done = recover(settings, reason, lambda: None, reset_log_key=reset_log_key)

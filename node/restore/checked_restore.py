@@ -6,16 +6,21 @@
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+import msgspec
+
 from consensus.errors import ConsensusError
 from consensus.raft.recovery import payloads_after
 from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.restore.rehearsals import Rehearsal, digest_of, extended
 from node.restore.replay import Replay, drop_unapplied
 from node.restore.stored_journals import LedgerCheck, StoredJournals, named_ledgers
+from node.restore.verifier import Signed, verifying
 from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.log_rebuild import fault_of_log
 from node.upkeep.restored import note_unstarted
@@ -53,7 +58,8 @@ class Report:
 
     `data` lists damage to the database and to the stored files. Journals are verified only without damage.
     `complete_us` is the time up to which the data has all writes. `replayed_entries` is None without an
-    archive.
+    archive. `digest` names the data, as in rehearsals.py. `trusted` is the rehearsal that stands for fsck and
+    the verifier.
     """
 
     backup: Backup | None = None
@@ -63,10 +69,20 @@ class Report:
     warnings: list[str] = field(default_factory=list)
     complete_us: int | None = None
     replayed_entries: int | None = None
+    manifest_digest: str = ""
+    digest: str = ""
+    trusted: Rehearsal | None = None
+    is_foreign: bool = False
+    """Whether the policies have refused the whole cluster, so that the data was not checked."""
 
     @property
     def passed(self) -> bool:
         return not self.data.findings and all(each.result != "failed" for each in self.journals)
+
+    def rehearsal(self) -> Rehearsal:
+        """The record of data that has passed just now."""
+        times = format_time(self.complete_us or 0), format_time(time.time_ns() // 1_000)
+        return Rehearsal(self.backup.id if self.backup else "", self.manifest_digest, self.digest, *times)
 
     def lines(self) -> Iterator[str]:
         """The findings, and how far each ledger is proved."""
@@ -79,6 +95,14 @@ class Report:
             if each.note is not None:
                 yield f"  {each.note}"
         yield from (f"warning: {each}" for each in self.warnings)
+        if self.is_foreign:
+            yield "the data was not checked for damage, because no policy proves its cluster"
+        if self.passed and (trusted := self.trusted) is not None:
+            yield (
+                f"trusted the rehearsal of {trusted.checked_at} for the data up to {trusted.complete_until}, "
+                "instead of fsck and the verifier. Checked the hashes of files, the signatures of segments, "
+                "and the roots of journals"
+            )
         if self.passed and self.replayed_entries is not None and self.complete_us is not None:
             entries = plural(self.replayed_entries, "log record")
             yield f"replayed {entries}: the data is complete up to {format_time(self.complete_us)}"
@@ -115,7 +139,9 @@ class CheckedRestore:
     """One restore into the empty `folder`, whose results go into `report`.
 
     `is_kept`: a node will run on the data. `later_keys` are statements about keys from after the time that
-    is restored.
+    is restored. `stops_early`: skip the long checks if no policy proves the cluster. `rehearsals` may stand
+    for those checks. `check_first` can refuse the data before them; it gets the number of blocks of $system
+    that the policies prove.
     """
 
     source: Source
@@ -126,10 +152,14 @@ class CheckedRestore:
     show: Progress
     is_kept: bool = False
     later_keys: Sequence[bytes] = ()
+    stops_early: bool = True
+    rehearsals: Sequence[Rehearsal] = ()
+    check_first: Callable[[Store, int], None] = lambda store, signed_size: None
 
     def run(self) -> None:
         """Disk errors, an unknown format and failures of the destination are raised. Damage is reported."""
         try:
+            self._pin_manifest()
             self._download()
             if not fsck.is_store(self.folder):
                 raise NotAStore("the backup has no database")
@@ -137,16 +167,9 @@ class CheckedRestore:
             upgrade_closed(self.folder / directory.STORE)
             if self.is_kept:
                 _forget_scans(self.folder / directory.STORE)
-            signers = self._replay()
-            self.report.data = data = fsck.check(self.folder, self.show, fault_of_log)
-            if any(each.where == STORE_FORMAT_PLACE for each in data.findings):
-                raise FormatUnknown(f"cannot read the backup: {data.findings[0].what}")
-            if not data.findings:
-                with closing(Store.open(self.folder, ignore_mark=True)) as store:
-                    self._check_journals(store)
-                    if self.report.passed:
-                        self._check_signers(store, signers)
+            self._check(self._replay())
         except BackupInvalid as error:
+            self.report.journals = []
             self.report.data.add("backup", str(error))
         except (FormatUnknown, DiskSpaceShort):
             raise
@@ -154,6 +177,54 @@ class CheckedRestore:
             if isinstance(error, StorageFailed) and error.errno in _DISK_ERRNOS:
                 raise
             self.report.data.add("store", str(error))
+
+    def _pin_manifest(self) -> None:
+        """Read the list of files once, because the destination could answer differently the next time."""
+        backup = msgspec.structs.replace(self.source.backup, files=tuple(self.source.backup.files))
+        self.source = self.source._replace(backup=backup)
+        self.report.manifest_digest = digest_of(backup)
+        self._by_digest = {each.digest: each for each in self.rehearsals}
+        self._note_digest(self.report.manifest_digest)
+
+    def _note_digest(self, digest: str) -> None:
+        self.report.digest = digest
+        self.report.trusted = self._by_digest.get(digest, self.report.trusted)
+
+    def _check(self, signers: dict[bytes, str]) -> None:
+        """Check the signatures, which takes no time, and then the data beneath them."""
+        report = self.report
+        try:
+            with closing(Store.open(self.folder, ignore_mark=True)) as store:
+                signed = self._check_journals(store)
+        except Exception:
+            if self._is_sound():  # Damaged rows can raise any error, and fsck names them.
+                raise
+            return
+        if report.passed:
+            with closing(Store.open(self.folder, ignore_mark=True)) as store:
+                self._check_signers(store, signers, signed[SYSTEM_LEDGER][0])
+                self.check_first(store, signed[SYSTEM_LEDGER][0])
+        report.is_foreign = self.stops_early and any(
+            each.ledger == SYSTEM_LEDGER and each.result == "failed" for each in report.journals
+        )
+        if report.data.findings or report.is_foreign or report.trusted is not None:
+            return
+        with verifying(self.folder, signed) as verdict:
+            failures = verdict(self.show) if self._is_sound() else {}
+        for each in report.journals:
+            if each.ledger in failures:
+                each.unsigned_blocks += each.signed_blocks
+                each.result, each.note = "failed", failures[each.ledger]
+                each.signed_blocks, each.signed_until = 0, None
+
+    def _is_sound(self) -> bool:
+        """Run fsck. After damage, no journal counts as verified."""
+        self.report.data = data = fsck.check(self.folder, self.show, fault_of_log)
+        if any(each.where == STORE_FORMAT_PLACE for each in data.findings):
+            raise FormatUnknown(f"cannot read the backup: {data.findings[0].what}")
+        if data.findings:
+            self.report.journals = []
+        return not data.findings
 
     def _download(self) -> None:
         size_bytes, done_bytes = self.source.backup.size_bytes, 0
@@ -178,25 +249,29 @@ class CheckedRestore:
         report.complete_us = max(each.modified_us for each in source.backup.files)
         if source.archive is None and not self.is_kept:
             return {}
+
+        def note_entry(entry: bytes) -> None:
+            self._note_digest(extended(report.digest, entry))
+
         with closing(Store.open(self.folder, ignore_mark=True)) as store:
             if source.archive is None:
                 drop_unapplied(store)
                 return {}
-            replay = Replay(store, source.archive, source, self.identities)
+            replay = Replay(store, source.archive, source, self.identities, note_entry)
             replay.run(self.show)
         report.complete_us, report.replayed_entries = replay.complete_us, replay.entries
         report.warnings += replay.warnings
         return replay.signers
 
-    def _check_journals(self, store: Store) -> None:
+    def _check_journals(self, store: Store) -> Signed:
         report = self.report
         if store.ledger(SYSTEM_LEDGER) is None:
             report.data.add("store", f"it lacks the ledger {SYSTEM_LEDGER}, which every cluster has")
-            return
+            return {}
         # Signed segments vouch for all blocks, so a cosigner that was down does not stop a restore.
         is_vouched = self.is_kept and self.source.archive is not None
         journals = StoredJournals(store, self.policies, report.complete_us or 0, is_vouched=is_vouched)
-        report.journals = [journals.check(info, self.show) for info in store.ledgers()]
+        report.journals = [journals.check(info) for info in store.ledgers()]
         if is_vouched and any(each.note and each.result == "verified" for each in report.journals):
             report.warnings.append("the policy does not prove all older blocks, so only the log key does")
         report.unapplied_entries = sum(
@@ -207,12 +282,10 @@ class CheckedRestore:
             for name in sorted(named_ledgers(self.policies))
             if store.ledger(name) is None
         ]
+        return journals.signed
 
-    def _check_signers(self, store: Store, signers: dict[bytes, str]) -> None:
+    def _check_signers(self, store: Store, signers: dict[bytes, str], signed_size: int) -> None:
         """Raise BackupInvalid unless each key is a log key that the policies prove, or its successor."""
-        signed_size = next(
-            each.signed_blocks for each in self.report.journals if each.ledger == SYSTEM_LEDGER
-        )
         history = RecordedKeys(store).history()
         changes: list[tuple[bool, KeyStatement]] = [
             (each.seq < signed_size, each.statement) for each in history.recorded

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from node.config import Config
 from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.restore.rehearsals import Rehearsal, digest_of
 from node.trust.keys.hardware_key_files import take_up_named_keys
+from node.trust.keys.log_key_reset import lacking_log_key
 from node.trust.keys.signing_keys import load_log_keys
 from node.upkeep.recovery import NotRecovered
 from stele.backup.archive import Archive
-from stele.backup.chains import Source, choose
+from stele.backup.chains import Source, choose, reach_of, read_chains
 from stele.backup.histories import histories_of
-from stele.backup.repository import Backup, Repository, RepositoryFailed
+from stele.backup.repository import Backup, BackupInvalid, Repository, RepositoryFailed
+from stele.format.times import format_time
 from stele.verify.key_history import KeyHistory
 from stele.verify.note import ED25519, VerifierKey
+from stele.verify.origin import Origin
 from stele.verify.policy import TrustPolicy
 
 
@@ -43,6 +47,53 @@ def chosen(
             f"cluster: the data is of cluster {source.backup.cluster}, not {settings.cluster}: set that name"
         )
     return source
+
+
+def rehearsed(source: Source, rehearsals: Sequence[Rehearsal]) -> Source:
+    """The same restore from the newest base that a rehearsal has passed, if there is such a base."""
+    until = None if source.until_us is None else format_time(source.until_us)
+    usable = [each for each in rehearsals if until is None or each.complete_until <= until]
+    manifests, ids = {each.manifest for each in usable}, {each.backup for each in usable}
+    if not usable or digest_of(source.backup) in manifests:
+        return source
+    for each in older_bases(source):
+        if each.id in ids and digest_of(each) in manifests and source.repository.has_files(each):
+            return source._replace(backup=each)
+    return source
+
+
+def older_bases(source: Source) -> list[Backup]:
+    """The earlier bases from which the segments lead to the same writes, newest first."""
+    if source.archive is None or source.end is None:
+        return []
+    chains = [each for each in read_chains(source.archive) if each.id == source.base.link.chain]
+    bases = [base for each in chains for base in each.bases if base.link.at_us < source.base.link.at_us]
+    reach, end_us = reach_of(source.archive, bases), source.until_us or source.end.at_us
+    found = [each.backup for each in reversed(bases)]
+    return [each for each in found if each.id in reach and reach[each.id].at_us >= end_us]
+
+
+def check_log_key_early(settings: Config, source: Source, policies: Sequence[TrustPolicy]) -> None:
+    """Raise SigningKeyInvalid before the download if the node lacks the archive's last, trusted log key."""
+    if source.archive is None or source.end is None or source.until_us is not None:
+        return
+    try:
+        signer = source.archive.read(source.end).head.log_key
+    except BackupInvalid:
+        return  # The replay reports the damage, with a way around it.
+    trusted = {key.public_key: key for each in policies for key in each.logs}
+    if signer in trusted and all(each.logs[0].public_key != signer for each in log_key_policies(settings)):
+        raise lacking_log_key(settings, trusted[signer])
+
+
+def check_policies_early(source: Source, policies: Sequence[TrustPolicy]) -> None:
+    """Raise BackupInvalid before the download if all policies are of other clusters."""
+    clusters = {Origin.parse(key.name).cluster for each in policies for key in each.logs}
+    if source.backup.cluster not in clusters:
+        raise BackupInvalid(
+            f"the data is of cluster {source.backup.cluster}, but the policies are for "
+            f"{', '.join(sorted(clusters))}: give --policy with that cluster's trust policy"
+        )
 
 
 def _check_one_history(repository: Repository, chosen: Backup, warn: Callable[[str], None]) -> None:

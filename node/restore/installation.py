@@ -5,15 +5,19 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable
 from contextlib import AbstractContextManager, closing
+from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from node.config import Config
 from node.restore.checked_restore import CheckedRestore, Report
+from node.restore.choice import check_log_key_early, check_policies_early, older_bases, rehearsed
 from node.restore.later_acts import Deletion, LaterActs
 from node.restore.private_folder import private_folder
-from node.upkeep.recovery import NotRecovered
+from node.restore.rehearsals import Rehearsal
+from node.upkeep.recovery import NotRecovered, check_recoverable, unproved_recoveries
 from node.upkeep.restored import RESTORE_RECORD
 from stele.backup.chains import Source
 from stele.common.files import write_private
@@ -40,48 +44,99 @@ class Refused(Exception):
         self.lines = lines
 
 
-def install(
-    settings: Config,
-    source: Source,
-    identities: Identities,
-    policies: list[TrustPolicy],
-    confirm: Callable[[], LaterActs | None],
-    show_progress: Callable[[], AbstractContextManager[Progress]],
-) -> list[str]:
-    """Put the checked data into the locked data directory, unless it is there. Returns the report.
+@dataclass
+class Installation:
+    """A restore into the locked data directory.
 
-    `confirm` asks the operator about what a restore to an earlier time undoes.
+    `is_named`: the operator has chosen the backup. `rehearsals` is None without a file of them.
     """
-    data_dir, work = settings.data_dir, settings.data_dir / directory.RESTORING
-    asked = source.backup.sha256, source.backup.id, source.until_us or source.end, list(map(str, policies))
-    request = hashlib.sha256(repr(asked).encode()).hexdigest()
-    directory.remove(work)
-    if (data_dir / directory.STORE).exists() or directory.holds_database(data_dir):
-        return _earlier_report(data_dir, request)
-    later = confirm()
-    report = Report(source.backup)
-    work.mkdir(mode=0o700)  # While it exists, a node refuses to start with an empty database.
-    with private_folder(work, "data-") as folder, show_progress() as show:
-        keys = later.key_documents if later else []
+
+    settings: Config
+    source: Source
+    identities: Identities
+    policies: list[TrustPolicy]
+    rehearsals: list[Rehearsal] | None
+    is_named: bool
+    reset_log_key: bool
+    warn: Callable[[str], None]
+
+    def run(
+        self,
+        confirm: Callable[[], LaterActs | None],
+        show_progress: Callable[[], AbstractContextManager[Progress]],
+    ) -> list[str]:
+        """Put the checked data there, unless an earlier run has. Returns the report.
+
+        `confirm` asks the operator about what a restore to an earlier time undoes.
+        """
+        source, data_dir = self.source, self.settings.data_dir
+        policies = list(map(str, self.policies))
+        asked = source.backup.sha256, source.backup.id, source.until_us or source.end, policies
+        request, work = hashlib.sha256(repr(asked).encode()).hexdigest(), data_dir / directory.RESTORING
+        directory.remove(work)
+        if (data_dir / directory.STORE).exists() or directory.holds_database(data_dir):
+            return _earlier_report(data_dir, request)
+        later = confirm()
+        work.mkdir(mode=0o700)  # While it exists, a node refuses to start with an empty database.
+        check_policies_early(source, self.policies)
+        if not self.reset_log_key:
+            check_log_key_early(self.settings, source, self.policies)
+        with private_folder(work, "data-") as folder, show_progress() as show:
+            lines, store = self._checked(folder, later, show), folder / directory.STORE
+            write_private(store / RESTORE_RECORD, msgspec.json.encode(_Record(request, lines)))
+            directory.sync_tree(store)
+            store.rename(data_dir / directory.STORE)
+        directory.remove(work)
+        directory.sync_directory(data_dir)
+        return lines
+
+    def _checked(self, folder: Path, later: LaterActs | None, show: Progress) -> list[str]:
+        """Restore into a folder, and return the report. Raises Refused."""
+        source = self.source if self.is_named else rehearsed(self.source, self.rehearsals or ())
+        report = Report(source.backup)
         CheckedRestore(
-            source, identities, policies, folder, report, show, is_kept=True, later_keys=keys
+            source,
+            self.identities,
+            self.policies,
+            folder,
+            report,
+            show,
+            is_kept=True,
+            later_keys=later.key_documents if later else [],
+            rehearsals=self.rehearsals or (),
+            check_first=partial(self._check_first, report),
         ).run()
         lines = list(report.lines())
         if not report.passed:
-            raise Refused(
-                f"nothing was restored, because {source.backup.id} has failed the checks above", lines
-            )
+            message = f"nothing was restored, because {source.backup.id} has failed the checks above"
+            others = [self.source.backup] if source != self.source else older_bases(source)
+            if other := next(filter(source.repository.has_files, others), None):
+                message += f". To restore the same writes from another base, add --backup {other.id}"
+            raise Refused(message, lines)
         if source.archive is None:
             lines += _limits_of_backup(report)
         if later and later.deletions:
             with closing(Store.open(folder, ignore_mark=True)) as store:
                 lines += [_compared(store, each) for each in later.deletions]
-        write_private(folder / directory.STORE / RESTORE_RECORD, msgspec.json.encode(_Record(request, lines)))
-        directory.sync_tree(folder / directory.STORE)
-        (folder / directory.STORE).rename(data_dir / directory.STORE)
-    directory.remove(work)
-    directory.sync_directory(data_dir)
-    return lines
+        return lines
+
+    def _check_first(self, report: Report, store: Store, signed_size: int) -> None:
+        """Refuse what needs no check of the data. Raises NotRecovered and SigningKeyInvalid."""
+        check_recoverable(self.settings, store, reset_log_key=self.reset_log_key)
+        for each in unproved_recoveries(store, signed_size):
+            fact = f"the data has a recovery that no policy proves: {each}"
+            if not self.is_named:
+                raise NotRecovered(
+                    f"{fact}. If that was a rehearsal, choose a base from before it with --backup, from "
+                    "stele backup list. If it was real, add the later policy with another --policy, or "
+                    f"accept it with --backup {self.source.backup.id}"
+                )
+            report.warnings.append(fact)
+        if self.rehearsals is not None and report.trusted is None:
+            self.warn(
+                f"--rehearsals names no rehearsal that has passed on this data ({self.source.backup.id}), "
+                "so all checks run"
+            )
 
 
 def _earlier_report(data_dir: Path, request: str) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 
 from consensus.log import record
@@ -16,9 +16,12 @@ from stele.backup.repository import BackupArchived, BackupInvalid
 from stele.backup.segment import Body, Head, digest
 from stele.encryption import Identities, IdentityNeeded
 from stele.format.times import format_time
+from storage import keys
 from storage.check.findings import Progress
+from storage.check.fsck_records import is_line_of, states_root
 from storage.commands import decode_group
 from storage.journal.checkpoints import Cosignature
+from storage.learned import save_learned
 from storage.store import Store
 
 _UNSYNCED_SIZE_BYTES_MAX = 8 << 20
@@ -41,8 +44,16 @@ def drop_unapplied(store: Store) -> DurableLog:
 class Replay:
     """Applies the segments that follow a base. The caller must then judge the keys in `signers`."""
 
-    def __init__(self, store: Store, archive: Archive, source: Source, identities: Identities) -> None:
+    def __init__(
+        self,
+        store: Store,
+        archive: Archive,
+        source: Source,
+        identities: Identities,
+        on_entry: Callable[[bytes], None],
+    ) -> None:
         self._store = store
+        self._on_entry = on_entry
         self._archive = archive
         self._source = source
         self._identities = identities
@@ -79,6 +90,8 @@ class Replay:
         except BackupInvalid as error:
             raise BackupInvalid(f"{error}. Put back the original files. {self._way_out()}") from error
         self._sync()
+        for state in self._store.machine.ledgers.values():
+            save_learned(self._store.engine, state)  # Otherwise each opening reads the replayed blocks again.
 
     def _run(self, show: Progress) -> None:
         source, until_us = self._source, self._source.until_us
@@ -149,7 +162,7 @@ class Replay:
             if head.is_current:
                 self._compare_journals(head, segment.path)
             self.complete_us = max(self.complete_us, head.at_us)
-        self._keep_checkpoints(body)
+        self._keep_checkpoints(body, segment.path)
         return is_whole
 
     def _note_signer(self, segment: Segment) -> None:
@@ -182,6 +195,7 @@ class Replay:
             return False
         log.set_hard_state(max(term, log.current_term), None)
         log.append(index, term, entry)
+        self._on_entry(entry)
         if payload is not None:
             machine.apply(index, payload)
             if machine.disputes:
@@ -214,13 +228,20 @@ class Replay:
             )
         self._is_base_proved |= head.has_all_journals
 
-    def _keep_checkpoints(self, body: Body) -> None:
+    def _keep_checkpoints(self, body: Body, path: str) -> None:
+        """Check a segment's checkpoints as fsck would, because no rehearsal's digest covers them."""
         if not body.checkpoints:
             return
-        sizes = {each.number: each.size for each in self._store.machine.ledgers.values()}
-        reached = [each for each in body.checkpoints if each.size <= sizes.get(each.number, 0)]
-        rows = self._store.checkpoints
-        rows.keep([(each.number, each.size, each.note) for each in reached], sync=False)
-        rows.keep_cosignatures(
-            Cosignature(each.number, each.size, *line) for each in reached for line in each.cosignatures
-        )
+        states = {each.number: each for each in self._store.machine.ledgers.values()}
+        for each in body.checkpoints:
+            if each.number not in states or each.size > states[each.number].size:
+                continue
+            lines = [Cosignature(each.number, each.size, *line) for line in each.cosignatures]
+            if not (
+                each.size > 0
+                and states_root(each.note.encode(), each.size, states[each.number].tree.root(each.size))
+                and all(is_line_of(keys.cosignature(*line[:-1]), line.line.encode()) for line in lines)
+            ):
+                raise BackupInvalid(f"{path} has a checkpoint that does not fit the journals")
+            self._store.checkpoints.keep([(each.number, each.size, each.note)], sync=False)
+            self._store.checkpoints.keep_cosignatures(lines)

@@ -1,4 +1,4 @@
-"""Verify the journals of a store with the clients' verifier, against trust policies."""
+"""Checks the stored roots of a store's journals against trust policies."""
 
 from __future__ import annotations
 
@@ -6,25 +6,21 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
-from itertools import chain, islice
+from itertools import islice
 from typing import Literal, NamedTuple
 
 import msgspec
 
 from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.restore.verifier import lines_of
 from stele.format.block import parse_header
-from stele.journal.spilled_rows import SpilledRows
-from stele.journal.spilled_store import spilled_store
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
 from stele.verify.errors import Mismatch, NewerFormat, Unsigned, VerificationError
-from stele.verify.export import ExportVerifier
-from stele.verify.limits import KEY_BLOCKS_MAX, PROGRESS_EVERY_BLOCKS
+from stele.verify.limits import KEY_BLOCKS_MAX
 from stele.verify.note import ED25519, VerifierKey
 from stele.verify.origin import Origin
 from stele.verify.policy import NO_QUORUM, TrustPolicy
 from stele.verify.succession import KeyReplay, carry_over
-from storage.check.findings import Progress
-from storage.journal.blocks import Journal
 from storage.store import LedgerInfo, Store
 
 SIGNING_DELAY_US = 30_000_000
@@ -87,13 +83,16 @@ class StoredJournals:
         self._store = store
         self._settled_at_us = copied_at_us - SIGNING_DELAY_US
         self._required = {SYSTEM_LEDGER, *named_ledgers(policies)}
+        self.signed: dict[str, tuple[int, bytes]] = {}
+        """The sizes and roots that `check` has accepted, by ledger."""
         self._trusts = [*map(_Trust, policies), *self._successors(policies)]
 
-    def check(self, info: LedgerInfo, progress: Progress) -> LedgerCheck:
-        """Verify one journal. Raises NewerFormat, StorageError and OSError."""
+    def check(self, info: LedgerInfo) -> LedgerCheck:
+        """Check one journal's root, but not its blocks. Raises NewerFormat, StorageError and OSError."""
         try:
             signed, refusal = self._newest_signed(info)
-            self._verify(info, signed, progress)
+            if signed is not None:
+                self._compare_root(info, signed)
         except NewerFormat:
             raise
         except (VerificationError, UnicodeDecodeError) as error:
@@ -118,6 +117,12 @@ class StoredJournals:
             signed_until=parse_header(self._store.journal(info.name).header(signed.size - 1)).at,
             note=note,
         )
+
+    def _compare_root(self, info: LedgerInfo, signed: Checkpoint) -> None:
+        root = self._store.journal(info.name).root(signed.size) if 0 < signed.size <= info.size else None
+        if root != signed.root:
+            raise Mismatch(f"root of the first {signed.size} blocks", expected=signed.root, found=root)
+        self.signed[info.name] = signed.size, signed.root
 
     def _without_signature(self, info: LedgerInfo, refusal: str) -> LedgerCheck:
         """The result for an unsigned ledger: unchecked if it is new or being imported, otherwise failed.
@@ -154,7 +159,7 @@ class StoredJournals:
         replay = KeyReplay(info.id.hex())
         # Without a successor, fewer checkpoints are accepted. `check` reports what is wrong with $system.
         with suppress(VerificationError, UnicodeDecodeError):
-            for line in _lines(self._store.journal(info.name), 0, info.size):
+            for line in lines_of(self._store.journal(info.name), 0, info.size):
                 replay.feed(line)
             notes = [
                 *replay.notes,
@@ -186,28 +191,3 @@ class StoredJournals:
                     return checkpoint, refusal or "no later checkpoint is stored"
             refusal = refusal or f"no checkpoint satisfies a policy ({reasons[-1]})"
         return None, refusal or "no checkpoint is stored"
-
-    def _verify(self, info: LedgerInfo, signed: Checkpoint | None, progress: Progress) -> None:
-        """Verify a ledger's blocks, and that the checkpoint `signed` matches. Raises VerificationError."""
-        lines = partial(_lines, self._store.journal(info.name))
-        verifier = ExportVerifier(None, store=spilled_store(), reread=lines, new_rows=SpilledRows)
-        # An unfinished import is a part of a journal, whose later blocks may have erased contents.
-        size = info.size + info.importing
-        head = {"export": 1, "ledger": info.id.hex(), "name": info.name, "from": 0, "to": info.size}
-        first = msgspec.json.encode({**head, "size": size, "checkpoint": None})
-        root = None
-        for done, line in enumerate(chain([first], lines(0, info.size))):
-            verifier.feed(line)
-            if signed is not None and done == signed.size:
-                root = verifier.root()
-            if done % PROGRESS_EVERY_BLOCKS == 0 or done == info.size:
-                progress(f"{info.name}: verifier", done, info.size)
-        if signed is not None and root != signed.root:
-            raise Mismatch(f"root of the first {signed.size} blocks", expected=signed.root, found=root)
-        verifier.finish()
-
-
-def _lines(journal: Journal, from_seq: int, to_seq: int) -> Iterator[bytes]:
-    """Blocks as in an export, with all contents."""
-    for seq in range(from_seq, to_seq):
-        yield journal.encoded(journal.block(seq), lambda _: True, range(0))

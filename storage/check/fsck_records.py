@@ -198,10 +198,12 @@ def _check_checkpoints(
         if not 0 < size <= journal.tree.size:
             report.add(where, f"the journal has only {journal.tree.size} blocks")
             continue
-        lines = value.split(b"\n")
-        expected = [str(size).encode(), base64.b64encode(journal.tree.root(size))]
-        if lines[1:3] != expected:
+        if not states_root(value, size, journal.tree.root(size)):
             report.add(where, "its size or root is not the one recomputed from the journal")
+
+
+def states_root(note: bytes, size: int, root: bytes) -> bool:
+    return note.split(b"\n")[1:3] == [str(size).encode(), base64.b64encode(root)]
 
 
 def _check_cosignatures(
@@ -216,11 +218,15 @@ def _check_cosignatures(
         where = f"ledger {name!r} cosignature of size {size}"
         if engine.get(keys.checkpoint(number, size)) is None:
             report.add(where, "there is no checkpoint of that size")
-        try:
-            key_id, cosigner = keys.cosigner_of(key)
-            encoded = value.decode().removeprefix(f"\u2014 {cosigner} ").removesuffix("\n")
-            fits = base64.b64decode(encoded, validate=True)[: len(key_id)] == key_id
-        except ValueError:
-            fits = False
-        if not fits:
+        if not is_line_of(key, value):
             report.add(where, "it is not a signature line of the key that its row names")
+
+
+def is_line_of(key: bytes, line: bytes) -> bool:
+    """Whether a cosignature's line is by the cosigner that the key of its row names."""
+    try:
+        key_id, cosigner = keys.cosigner_of(key)
+        encoded = line.decode().removeprefix(f"\u2014 {cosigner} ").removesuffix("\n")
+        return base64.b64decode(encoded, validate=True)[: len(key_id)] == key_id
+    except ValueError:
+        return False

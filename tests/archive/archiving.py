@@ -195,5 +195,5 @@ class NewNode:
     def refused(self, code, *texts):
         assert (self.code, (self.data_dir / "store").exists()) == (code, False), self.text
         for each in texts:
-            assert each in self.text
+            assert each in self.text, self.text
         return self.text

@@ -81,12 +81,12 @@ def forged_put(ledger="books"):
     return encode_group([Transact(ledger, stamps.transaction_id(at), at, "root", (put,))], at)
 
 
-def append(place, key, *, named=None, payload=None):
+def append(place, key, *, named=None, payload=None, checkpoints=()):
     """Continue the archive with a put, in a segment that `key` signs and that names the key `named`."""
     archive = Archive(Repository(str(place)))
     end = archive.read(archive.end(archive.chain_ids()[0])).head
     entry = record.encode(end.last + 1, 1 << 20, record.Kind.REGULAR, payload or forged_put())
-    body = Body([entry]).encoded()
+    body = Body([entry], list(checkpoints)).encoded()
     head = msgspec.structs.replace(
         end,
         after=end.last,

@@ -52,12 +52,25 @@ def test_a_restored_cluster_continues_the_archive(site):
     succeeds(site.stele("policy", "make", "books", "--required", 1, "-o", site.policy))
     archive(site, "second")
     assert site.restore().documents() == ["first", "second"]
+    text = site.new_node().restore(site.place, "--policy", old_policy).refused(2, "'a fire'")
+    accepted = advised(r"accept it with (--backup \S+)", text)
     with patch.object(stored_journals, "SIGNING_DELAY_US", 0):
-        outdated = site.new_node().restore(site.place, "--policy", old_policy)
-    assert (outdated.code, "warning: the policy does not prove" in outdated.text) == (0, True)
+        outdated = site.new_node().restore(site.place, "--policy", old_policy, *accepted)
+    assert outdated.documents() == ["first", "second"]
+    assert "warning: the policy does not prove" in outdated.text
+    assert "'a fire'" in outdated.text
     assert "warning" not in succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0)).err
     assert len(site.chains()) == 1
     assert site.restore().documents() == ["first", "second"]
+
+
+def test_a_rehearsal_that_has_archived_to_the_same_place_is_not_restored_unasked(site):
+    archive(site, "real")
+    production = site.chains()[0].bases[-1].backup.id
+    site.replace_by(rehearsal := site.restore())
+    archive(site, "a test payment")
+    site.restore().refused(2, f"on {rehearsal.settings['node_id']},", "'a fire'")
+    assert site.restore("--backup", production).documents() == ["real"]
 
 
 def test_two_restores_from_one_archive_are_never_mixed(site):

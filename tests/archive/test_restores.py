@@ -199,17 +199,17 @@ def test_check_backup_replays_the_archive(site):
     assert report["archive"]["replayed_entries"] >= 2
 
 
-def test_the_wrong_log_key_is_corrected_without_another_download(site, new_site):
+def test_the_wrong_log_key_is_found_before_the_download(site, new_site):
     site.put("a")
     site.follow()
     site.stop()
     node = NewNode(site.folder, new_site().folder / "log-key.pem")
     options = site.place, "--policy", site.policy
-    (option,) = advised("is lost, (--[a-z-]+)", node.restore(*options).text)
+    with patch.object(checked_restore, "restore", side_effect=AssertionError):
+        (option,) = advised("is lost, (--[a-z-]+)", node.restore(*options).refused(2))
     serve = [sys.executable, "-m", "node.cli.main", "serve", *map(str, node.options)]
     assert subprocess.run(serve, capture_output=True, timeout=60, check=False).returncode == 2
-    with patch.object(checked_restore, "restore", side_effect=AssertionError):
-        assert node.restore(*options, option).documents() == ["a"]
+    assert node.restore(*options, option).documents() == ["a"]
 
 
 def test_a_node_that_has_run_is_not_restored_again(site):

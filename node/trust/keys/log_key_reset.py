@@ -16,6 +16,7 @@ from stele.format.note import SigningKey, sign_note
 from stele.hardware import HardwareKeyError, is_key_uri
 from stele.verify.errors import VerificationError
 from stele.verify.key_history import KEYS_TABLE, KeyHistory, note_in
+from stele.verify.note import VerifierKey
 from storage.commands import Transact, decode_group
 from storage.store import Store
 
@@ -34,17 +35,21 @@ def check_log_key(config: Config, store: Store, *, reset: bool, discards_unappli
     if history.log is None or (present is not None and not (reset and _is_lost(present))):
         return None
     if not reset:
-        raise SigningKeyInvalid(
-            f"log_key_file: {config.log_key_path} lacks the key that signs for this data, {history.log}. "
-            "Bring the log-key.pem from the time of the data. If that key is lost, --reset-log-key continues "
-            "with the key in the file, and clients need a new trust policy"
-        )
+        raise lacking_log_key(config, history.log)
     if is_key_uri(config.log_key_file):
         new: Ed25519PrivateKey = stage_named_log_key(config, history)
     else:
         new = _new_key_in_file(config, held, history)
     signer = SigningKey(history.log.name, new)
     return sign_note(reset_log_text(signer.verifier_key()), signer)
+
+
+def lacking_log_key(config: Config, key: VerifierKey) -> SigningKeyInvalid:
+    return SigningKeyInvalid(
+        f"log_key_file: {config.log_key_path} lacks the key that signs for this data, {key}. "
+        "Bring the log-key.pem from the time of the data. If that key is lost, --reset-log-key continues "
+        "with the key in the file, and clients need a new trust policy"
+    )
 
 
 def _new_key_in_file(config: Config, held: LogKeys, history: KeyHistory) -> Ed25519PrivateKey:
