@@ -36,6 +36,7 @@ from bench import (
     local,
     logs,
     move,
+    recovery,
     report,
     security,
     sink,
@@ -599,16 +600,41 @@ def archive_command(
     rounds: Repeats = limits.ARCHIVE_ROUNDS,
     data: Path | None = None,
 ) -> None:
-    """Measure what an archiver costs writers, its memory, and the time of a restore.
+    """Measure what an archiver costs writers, and its memory.
 
     Parameters
     ----------
-    documents: number of documents in the base; a tenth as many single puts follow it
+    documents: number of documents to load
     seconds: duration of each measurement of puts
     rounds: how often the clusters with and without an archiver take turns
     data: folder for the clusters' data; by default a temporary one under var/
     """
     _with_folder(lambda folder: uvloop.run(archive.run(folder, documents, seconds, rounds, _show)), data)
+
+
+@app.command(name="recovery")
+def recovery_command(
+    *,
+    documents: Documents = limits.BACKUP_DOCUMENTS,
+    puts: Documents = limits.BACKUP_DOCUMENTS // 10,
+    against: str | None = None,
+    data: Path | None = None,
+) -> None:
+    """Measure a restore from an archive until the first read, with and without a rehearsal.
+
+    Parameters
+    ----------
+    documents: number of documents in the base
+    puts: number of single puts after the base
+    against: also measure the restore of this commit, and print the ratios
+    data: folder for the archive, which a later run uses again; by default a temporary one under var/
+    """
+
+    def measured(folder: Path) -> None:
+        codes = [_compiled(commit, folder) for commit in ([None, against] if against else [None])]
+        recovery.run(folder.resolve(), documents, puts, codes, _show)
+
+    _with_folder(measured, data)
 
 
 @app.command(name="attachment")

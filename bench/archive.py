@@ -1,4 +1,4 @@
-"""Measures writes beside `stele backup follow`, the archiver's memory, and `steled restore`."""
+"""Measures writes beside `stele backup follow`, and the archiver's memory."""
 
 import asyncio
 import statistics
@@ -10,12 +10,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from bench import bulk, limits, processes, throughput
-from bench.connection import BenchmarkError, Measurement, measure
+from bench.connection import BenchmarkError
 from bench.growth import document
 from bench.stele import LEDGER, Stele
-from stele.backup.follow import POLL_S
 
-_STELE, _STELED = (str(Path(sys.executable).with_name(each)) for each in ("stele", "steled"))
+_STELE = str(Path(sys.executable).with_name("stele"))
 _BASE_STORED = "stored the base"
 
 
@@ -25,12 +24,12 @@ class Archived(Stele):
     name = "with an archiver"
     archiver: subprocess.Popen[bytes] | None = None
 
-    async def follow(self, *options: str) -> None:
+    async def follow(self) -> None:
         """Start the archiver, and wait for its new base."""
         self.stop_following()
         log, leader = self.folder / "archiver.log", await self.leader()
         log.unlink(missing_ok=True)
-        command = [_STELE, "backup", "follow", str(self.folder / "place"), *options]
+        command = [_STELE, "backup", "follow", str(self.folder / "place")]
         self.archiver = processes.start([*command, "--endpoints", f"http://{leader.host}:{leader.port}"], log)
         deadline_s = time.monotonic() + limits.BACKUP_TIMEOUT_S
         while _BASE_STORED not in log.read_text():
@@ -53,7 +52,7 @@ class Archived(Stele):
 async def run(
     folder: Path, documents: int, seconds: float, rounds: int, report: Callable[[str], None]
 ) -> None:
-    """The writes go to two clusters in turns. The restore is of a third, which has only the given writes."""
+    """The writes go to two clusters in turns. The memory is measured beside a third."""
     with ExitStack() as stack:
         # A cluster chooses its ports when it is created, so the first must run by then.
         await _start(stack, plain := Stele(_made(folder / "plain")))
@@ -61,10 +60,8 @@ async def run(
         await archived.follow()
         await _compare(plain, archived, documents // rounds, seconds, rounds, report)
     with ExitStack() as stack:
-        lost = Archived(_made(folder / "lost"))
-        await _start(stack, lost)
-        await _fill(lost, documents, report)
-    await asyncio.to_thread(_restore, lost.folder, report)
+        await _start(stack, loaded := Archived(_made(folder / "loaded")))
+        await _fill(loaded, documents, report)
 
 
 def _made(folder: Path) -> Path:
@@ -103,7 +100,7 @@ async def _compare(
 
 
 async def _fill(peer: Archived, documents: int, report: Callable[[str], None]) -> None:
-    """Load documents beside the archiver, take a base, and put a tenth as many."""
+    """Load documents beside the archiver."""
     await peer.follow()
     path = f"{LEDGER}/bulk?table=transfers"
     await bulk.load(peer.leader, path, streams=1, documents=documents, source=document)
@@ -111,35 +108,3 @@ async def _fill(peer: Archived, documents: int, report: Callable[[str], None]) -
     report(f"\nThe archiver's peak memory in a load of {documents:,} documents: {peak_bytes / 1e6:.0f} MB")
     share = processes.processor_s(peer.pids()[-1]) / throughput.peer_cpu_s(peer)
     report(f"Its share of the processor time of all four processes: {share:.1%}")
-    await throughput.rest([peer])
-    await peer.follow("--whole")
-    done, puts = Measurement(), peer.puts()
-    while len(done.latencies_s) < documents // 10:
-        done.add(
-            await measure(await peer.leader(), puts, connections=limits.ARCHIVE_CONNECTIONS, seconds=0.25)
-        )
-    await asyncio.sleep(3 * POLL_S)
-    peak_bytes = processes.memory_bytes(peer.pids()[-1])[1]
-    report(f"With a base of these, and {len(done.latencies_s):,} later puts: {peak_bytes / 1e6:.0f} MB")
-
-
-def _restore(folder: Path, report: Callable[[str], None]) -> None:
-    settings = {
-        "--cluster": "demo",
-        "--node-id": "restored",
-        "--data-dir": folder / "restored",
-        "--log-key-file": folder / "data" / "log-key.pem",
-        "--peers": "restored,zone-a,127.0.0.1:7500,http://127.0.0.1:7400",
-        "--reason": "a benchmark",
-    }
-    command = [_STELED, "restore", str(folder / "place"), "--log-key-only", "--insecure"]
-    began_s = time.monotonic()
-    done = subprocess.run(
-        [*command, *(str(part) for each in settings.items() for part in each)],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    if done.returncode:
-        raise BenchmarkError(f"steled restore failed: {done.stdout}{done.stderr}")
-    report(f"\nsteled restore took {time.monotonic() - began_s:.0f} s:\n{done.stdout}")
