@@ -87,7 +87,7 @@ def check_backup(
             private_folder(temp_dir, "stele-check-backup-") as folder,
             show_progress() as show,
         ):
-            for find in _sources(Repository(place), backup):
+            for find in _sources(Repository(place, is_patient=True), backup):
                 reports.append(report := Report())
                 try:
                     source = find(report.warnings.append)

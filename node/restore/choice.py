@@ -32,7 +32,7 @@ def log_key_policies(settings: Config) -> list[TrustPolicy]:
 def chosen(
     settings: Config, place: str, backup: str | None, until_us: int | None, warn: Callable[[str], None]
 ) -> Source:
-    repository = Repository(place)
+    repository = Repository(place, is_patient=True)
     try:
         archive = None if backup in repository.manifests() else Archive.find(repository)
     except RepositoryFailed as error:

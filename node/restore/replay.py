@@ -88,6 +88,7 @@ class Replay:
         except BackupArchived:
             raise
         except BackupInvalid as error:
+            self._source.repository.check_not_pruned(self._source.backup)
             raise BackupInvalid(f"{error}. Put back the original files. {self._way_out()}") from error
         self._sync()
         for state in self._store.machine.ledgers.values():

@@ -19,6 +19,7 @@ from pathlib import Path
 
 import msgspec
 
+from stele.common.files import write_whole
 from stele.journal.spilled_rows import SpilledRows
 from stele.journal.spilled_store import spilled_store
 from stele.verify.errors import Mismatch, NewerFormat, VerificationError
@@ -59,7 +60,7 @@ def verifying(folder: Path, signed: Signed) -> Iterator[Callable[[Progress], dic
     """
     copy = folder / _COPY
     directory.copy_store(folder / directory.STORE, copy / directory.STORE)
-    (copy / _SIGNED).write_bytes(msgspec.json.encode(signed))
+    write_whole(copy / _SIGNED, msgspec.json.encode(signed))
     command = [sys.executable, "-P", "-m", __name__, str(copy)]
     environment = os.environ | {"TMPDIR": str(copy), "SQLITE_TMPDIR": str(copy)}
     pipe, latest = subprocess.PIPE, [_Message()]

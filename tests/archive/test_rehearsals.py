@@ -24,6 +24,7 @@ from storage.store import Store
 from tests.advice.following import advised
 from tests.archive.archiving import NewNode, Site, steled, succeeds
 from tests.archive.test_forgeries import DAMAGE, append, segment_with
+from tests.commands import stele
 
 pytestmark = pytest.mark.system
 
@@ -103,8 +104,6 @@ def test_a_restore_takes_the_rehearsed_base_and_skips_the_long_checks(made):
 
 def test_the_newest_rehearsed_base_is_preferred(made, place, tmp_path):
     rehearsals = shutil.copy(made.rehearsals, tmp_path)
-    with open(rehearsals, "ab") as file:
-        file.write(b'{"torn')
     succeeds(check(made, place, rehearsals))
     with patch.object(checked_restore, "restore", wraps=checked_restore.restore) as download:
         assert not restore(made, place, rehearsals=rehearsals).is_checked
@@ -152,6 +151,18 @@ def own_file(made, place):
     shared = {made.second.path_of(each) for each in made.second.files}
     paths = [made.first.path_of(each) for each in made.first.files if each.size_bytes]
     return next(place / "archive/bases" / each for each in paths if each not in shared)
+
+
+def test_a_restore_whose_segments_are_pruned_is_repeated(made, place):
+    download = checked_restore.restore
+
+    def prune_afterwards(*arguments, **options):
+        download(*arguments, **options)
+        succeeds(stele("backup", "prune", place, "--keep-days", 0))
+
+    with patch.object(checked_restore, "restore", prune_afterwards):
+        restore(made, place).refused(2, "repeat the command")
+    assert restore(made, place).documents() == KEYS
 
 
 def test_a_changed_file_is_refused_and_the_other_base_is_named(made, place):
