@@ -132,7 +132,7 @@ class Replica:
             must_rejoin=config.must_rejoin,
             joiners=lambda: () if self._transport.other_clusters() else joiners(),
         )
-        self._transport = TcpTransport(
+        self._transport: TcpTransport = TcpTransport(
             config, self, rng=rng, tls=tls, listen_socket=listen_socket, recovery_proof=recovery_proof
         )
         self._leadership_callbacks: list[Callable[[bool], None]] = []
