@@ -104,7 +104,7 @@ class Installation:
             is_kept=True,
             later_keys=later.key_documents if later else [],
             rehearsals=self.rehearsals or (),
-            check_first=partial(self._check_first, report),
+            check_first=partial(self._check_first, source, report),
         ).run()
         lines = list(report.lines())
         if not report.passed:
@@ -120,7 +120,7 @@ class Installation:
                 lines += [_compared(store, each) for each in later.deletions]
         return lines
 
-    def _check_first(self, report: Report, store: Store, signed_size: int) -> None:
+    def _check_first(self, source: Source, report: Report, store: Store, signed_size: int) -> None:
         """Refuse what needs no check of the data. Raises NotRecovered and SigningKeyInvalid."""
         check_recoverable(self.settings, store, reset_log_key=self.reset_log_key)
         for each in unproved_recoveries(store, signed_size):
@@ -129,12 +129,12 @@ class Installation:
                 raise NotRecovered(
                     f"{fact}. If that was a rehearsal, choose a base from before it with --backup, from "
                     "stele backup list. If it was real, add the later policy with another --policy, or "
-                    f"accept it with --backup {self.source.backup.id}"
+                    f"accept it with --backup {source.backup.id}"
                 )
             report.warnings.append(fact)
         if self.rehearsals is not None and report.trusted is None:
             self.warn(
-                f"--rehearsals names no rehearsal that has passed on this data ({self.source.backup.id}), "
+                f"--rehearsals names no rehearsal that has passed on this data ({source.backup.id}), "
                 "so all checks run"
             )
 

@@ -149,7 +149,7 @@ def recover(
         # Recovered, and not started since.
         is_recovered = members.ids == {config.node_id} and store.checkpoints.cosigner_keys() is None
         if is_recovered and log_key is None and discard_from is None and loss is None and rebuilt is None:
-            return Recovery(True, (), joining=joining)
+            return Recovery(True, (), joining=_recorded_joining(store))
         is_copy = not holds_own_key(config, store)
         silent: tuple[str, ...] = ()
         if not is_recovered and is_copy:
@@ -207,9 +207,20 @@ def _joining(config: Config, members: Membership) -> tuple[str, ...]:
     return new if 1 + len(new) == RECOVERED_VOTERS else ()
 
 
+def _recorded_joining(store: Store) -> tuple[str, ...]:
+    """The joining peers of a recovery that the log has, but that no start has applied yet."""
+    record: dict[str, Any] = {}
+    for _, payload in payloads_after(store.raft_rows, store.machine.applied_index):
+        for command in decode_group(payload).commands:
+            if isinstance(command, Transact) and command.ledger == SYSTEM_LEDGER:
+                notes = [each.payload for each in command.operations if each.table == RECOVERIES_TABLE]
+                record = msgspec.json.decode(notes[0]) if notes else record
+    return tuple(record.get("joining", ()))
+
+
 def joiners(config: Config, store: Store) -> list[Member]:
     """The peers that the newest recovery expects as voters. They may have joined already."""
-    newest = max(_records(store), key=lambda each: parse_time(each["at"]), default={})
+    newest = next(reversed(_records(store)), {})
     return [_member(peer) for peer in config.other_peers if peer.id in newest.get("joining", ())]
 
 
@@ -278,12 +289,13 @@ def recovery_times(store: Store) -> list[int]:
 
 
 def _records(store: Store) -> list[dict[str, Any]]:
-    """The documents that record the cluster's recoveries."""
+    """The documents that record the cluster's recoveries, in the order of the journal."""
     info = store.ledger(SYSTEM_LEDGER)
     view = None if info is None else store.view(SYSTEM_LEDGER)
     if view is None or view.table(RECOVERIES_TABLE) is None:
         return []
-    return [msgspec.json.decode(each.payload) for each in view.scan(RECOVERIES_TABLE).revisions]
+    found = sorted(view.scan(RECOVERIES_TABLE).revisions, key=lambda each: each.seq)
+    return [msgspec.json.decode(each.payload) for each in found]
 
 
 def unproved_recoveries(store: Store, signed_size: int) -> Iterator[str]:

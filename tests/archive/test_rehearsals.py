@@ -5,6 +5,7 @@ import os
 import shutil
 import signal
 import subprocess
+import time
 from contextlib import closing
 from unittest.mock import patch
 
@@ -18,13 +19,18 @@ from stele.backup.archive import Archive
 from stele.backup.mark import RESTORE_MARK
 from stele.backup.repository import BackupFile, Repository
 from stele.backup.segment import SignedCheckpoint
+from stele.encryption import Identities
 from stele.format.times import format_time
 from storage import keys
+from storage.journal.blocks import Journal
 from storage.store import Store
 from tests.advice.following import advised
 from tests.archive.archiving import NewNode, Site, steled, succeeds
 from tests.archive.test_forgeries import DAMAGE, append, segment_with
 from tests.commands import stele
+from tests.forks import environment_of
+from tests.releases import STELE, python_command, tree_of
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -209,6 +215,23 @@ def test_a_segment_needs_the_log_key_and_true_checkpoints(made, place, tmp_path)
     restore(made, place).refused(1, "checkpoint")
 
 
+def test_a_segment_needs_true_cosignatures(made, place):
+    archive = Archive(Repository(str(place)))
+    bodies = [archive.read(each).body(Identities()) for each in archive.names(archive.chain_ids()[0])]
+    true = next(each for body in bodies for each in body.checkpoints if each.cosignatures)
+    key_id, _, line = true.cosignatures[0]
+    forged = msgspec.structs.replace(true, cosignatures=[(key_id, "another", line)])
+    append(place, *load_log_keys(made.node.config.log_key_path), checkpoints=[forged])
+    restore(made, place).refused(1, "checkpoint")
+
+
+def test_a_rehearsal_does_not_stand_for_the_signed_root(made):
+    with patch.object(Journal, "root", return_value=bytes(32)):
+        node = restore(made, made.place)
+    assert not node.is_checked
+    node.refused(1, "root of the first")
+
+
 def test_a_rehearsal_does_not_stand_for_the_policy(made, site):
     node = restore(made, made.place, policy=site.policy)
     node.refused(1, "$system: failed")
@@ -241,3 +264,21 @@ def test_a_verifier_that_is_killed_proves_nothing(made, tmp_path):
     with patch.object(verifier.subprocess, "Popen", killed):
         assert check(made, made.place, tmp_path / "new").code == 2
     assert (tmp_path / "new").read_bytes() == b""
+
+
+def test_an_archive_of_release_0_7_is_rehearsed_and_restored(site):
+    site.put("a")
+    follow = "-m", STELE, "backup", "follow", site.place, "--endpoints", site.node.url
+    tree, site.rehearsals = tree_of("c50c2554"), site.folder / "rehearsals"
+    with subprocess.Popen(python_command(tree, *follow), env=environment_of(tree)) as archiver:
+        try:
+            eventually(lambda: any(site.place.glob("archive/bases/backups/*.json")), "a base is stored")
+            site.put("b")
+            written_us = time.time_ns() // 1_000
+            site.put("c")
+            eventually(lambda: site.chains()[0].until_us > written_us, "the writes are archived")
+        finally:
+            archiver.terminate()
+    succeeds(check(site, site.place, site.rehearsals))
+    node = restore(site, site.place)
+    assert (node.documents()[:2], node.is_checked) == (["a", "b"], False)

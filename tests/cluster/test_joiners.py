@@ -140,3 +140,11 @@ def test_two_recovered_nodes_raise_an_alarm_until_one_starts_empty(nodes: Recove
     nodes.lose_disk("n4")
     nodes.start("n4")
     assert nodes.roles("--voters=3") == THREE_VOTERS
+
+
+def test_a_repeated_recovery_names_the_nodes_that_it_has_recorded(nodes: Recovered) -> None:
+    settings, log = nodes.root / "n3.toml", nodes.root / "again.log"
+    assert "n4 and n5" in nodes.recover("n3")
+    settings.write_text(settings.read_text().replace('"n5,', '"n6,'))
+    assert start_steled(["recover", f"--config={settings}", "--reason=fire"], log, ()).wait(HANG_S) == 0
+    assert "n4 and n5" in log.read_text()

@@ -29,8 +29,11 @@ A download may take any time, as long as data arrives. READ_TIMEOUT also limits 
 because the answer comes after it.
 """
 
-PATIENT_RETRIES: RetryConfig = {"max_retries": 1_000, "retry_timeout": timedelta(minutes=5)}
-"""Retries for long work that one failed request would end. The library's ten retries take a few seconds."""
+PATIENT_RETRIES: RetryConfig = {"max_retries": 1_000, "retry_timeout": timedelta(minutes=4)}
+"""Retries for long work that one failed request would end. The library's ten retries take a few seconds.
+
+Retries do not renew credentials, which may have only five minutes left.
+"""
 
 _PIECE_SIZE_BYTES = 1 << 20
 _PART_SIZE_BYTES = 5 << 20
