@@ -42,10 +42,14 @@ from storage.database import directory
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under
 from storage.errors import DiskSpaceShort, FormatUnknown, NotAStore, StorageError, StorageFailed
+from storage.ledger_state import LedgerState
 from storage.store import Store
 from storage.versions.format_upgrade import upgrade_closed
 
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EFBIG)
+_SCRATCH_SIZE_BYTES = 200
+"""The least temporary space that one of the long checks needs for each revision of a large ledger."""
+_SCRATCHES_TOGETHER = 4
 
 
 class CannotCheck(Exception):
@@ -122,6 +126,10 @@ def read_policies(paths: Sequence[Path]) -> list[TrustPolicy]:
     return policies
 
 
+def _revisions_of(ledger: LedgerState) -> int:
+    return sum(each.revisions for each in ledger.tables.values())
+
+
 def _forget_scans(database: Path) -> None:
     """Delete the saved results of scans, which only the same scans could check. The node repeats them.
 
@@ -196,6 +204,7 @@ class CheckedRestore:
         try:
             with closing(Store.open(self.folder, ignore_mark=True)) as store:
                 signed = self._check_journals(store)
+                revisions = max(map(_revisions_of, store.machine.ledgers.values()), default=0)
         except Exception:
             if self._is_sound():  # Damaged rows can raise any error, and fsck names them.
                 raise
@@ -209,9 +218,17 @@ class CheckedRestore:
         )
         if report.data.findings or report.is_foreign or report.trusted is not None:
             return
+        self._check_data(signed, revisions * _SCRATCH_SIZE_BYTES)
+
+    def _check_data(self, signed: Signed, scratch_size_bytes: int) -> None:
+        """Run fsck and the verifier: side by side, unless their temporary files might not fit together."""
+        self._check_room(scratch_size_bytes)
+        is_tight = directory.free_size_bytes(self.folder) < _SCRATCHES_TOGETHER * scratch_size_bytes
+        if is_tight and not self._is_sound():
+            return
         with verifying(self.folder, signed) as verdict:
-            failures = verdict(self.show) if self._is_sound() else {}
-        for each in report.journals:
+            failures = verdict(self.show) if is_tight or self._is_sound() else {}
+        for each in self.report.journals:
             if each.ledger in failures:
                 each.unsigned_blocks += each.signed_blocks
                 each.result, each.note = "failed", failures[each.ledger]
@@ -226,14 +243,16 @@ class CheckedRestore:
             self.report.journals = []
         return not data.findings
 
-    def _download(self) -> None:
-        size_bytes, done_bytes = self.source.backup.size_bytes, 0
-        needed_bytes = size_bytes + limits.START_DISK_FREE_SIZE_BYTES_MIN
+    def _check_room(self, needed_bytes: int) -> None:
         if (free_bytes := directory.free_size_bytes(self.folder)) < needed_bytes:
             raise DiskSpaceShort(
                 f"{free_bytes >> 20} MiB are free in {self.folder.parent}, but it needs "
                 f"{needed_bytes >> 20} MiB"
             )
+
+    def _download(self) -> None:
+        size_bytes, done_bytes = self.source.backup.size_bytes, 0
+        self._check_room(size_bytes + limits.START_DISK_FREE_SIZE_BYTES_MIN)
 
         def progress(piece_size_bytes: int) -> None:
             nonlocal done_bytes

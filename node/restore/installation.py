@@ -146,7 +146,7 @@ def _earlier_report(data_dir: Path, request: str) -> list[str]:
         raise NotRecovered(
             f"{data_dir} has a database already. Keep it: it may have writes that the backup lacks. If a "
             "majority of its cluster is intact, run steled repair instead of a restore. Otherwise restore "
-            "with another data_dir"
+            f"with another data_dir. If this node has only waited for its cluster, move {store} away"
         )
     record = msgspec.json.decode((store / RESTORE_RECORD).read_bytes(), type=_Record)
     if record.request != request:

@@ -28,7 +28,7 @@ from stele.verify.limits import PROGRESS_EVERY_BLOCKS
 from storage.check.findings import Progress
 from storage.database import directory
 from storage.errors import DiskSpaceShort, StorageError, StorageFailed
-from storage.journal.blocks import Journal
+from storage.journal.blocks import Journal, decode_leaf
 from storage.store import LedgerInfo, Store
 
 Signed = Mapping[str, tuple[int, bytes]]
@@ -98,14 +98,15 @@ def _failures(last: _Message, exit_code: int) -> dict[str, str]:
 def _verify(store: Store, info: LedgerInfo, signed: Signed, progress: Progress) -> None:
     """Verify a ledger's blocks, and that its signed root matches. Raises VerificationError."""
     signed_size, signed_root = signed.get(info.name, (None, None))
-    lines = partial(lines_of, store.journal(info.name))
-    verifier = ExportVerifier(None, store=spilled_store(), reread=lines, new_rows=SpilledRows)
+    journal = store.journal(info.name)
+    reread = partial(lines_of, journal)
+    verifier = ExportVerifier(None, store=spilled_store(), reread=reread, new_rows=SpilledRows)
     # An unfinished import is a part of a journal, whose later blocks may have erased contents.
     size = info.size + info.importing
     head = {"export": 1, "ledger": info.id.hex(), "name": info.name, "from": 0, "to": info.size}
     first = msgspec.json.encode({**head, "size": size, "checkpoint": None})
     root = None
-    for done, line in enumerate(chain([first], lines(0, info.size))):
+    for done, line in enumerate(chain([first], _needed_lines(journal, verifier, signed_size or 0))):
         verifier.feed(line)
         if done == signed_size:
             root = verifier.root()
@@ -114,6 +115,17 @@ def _verify(store: Store, info: LedgerInfo, signed: Signed, progress: Progress) 
     if root != signed_root:
         raise Mismatch(f"root of the first {signed_size} blocks", expected=signed_root, found=root)
     verifier.finish()
+
+
+def _needed_lines(journal: Journal, verifier: ExportVerifier, signed_size: int) -> Iterator[bytes]:
+    """All blocks, without the signed contents that only need their hashes, which fsck compares."""
+    for seq, block in journal.blocks(range(journal.size)):
+        tables = {decode_leaf(each).table for each in block.leaves}
+        if seq >= signed_size or any(map(verifier.reads_contents, tables)):
+            yield journal.encoded(block, lambda _: True, range(0))
+        else:
+            leaves = b",".join([b'{"leaf":%b}' % each for each in block.leaves])
+            yield b'{"header":%b,"info":%b,"revisions":[%b]}' % (block.header, block.information, leaves)
 
 
 def lines_of(journal: Journal, from_seq: int, to_seq: int) -> Iterator[bytes]:

@@ -448,8 +448,9 @@ def _check_stopped(config: Config, members: Membership, others: list[Member]) ->
     if running:
         ids = sorted([config.node_id, *(each.id for each in others)])
         raise NotRecovered(
-            f"{', '.join(running)} still runs: if a majority of {', '.join(ids)} is alive, "
-            "start this node as it is. Otherwise stop the others first, and never start them again"
+            f"{', '.join(running)} still runs: if a majority of the voters among {', '.join(ids)} is alive "
+            "and has its data, start this node as it is. Otherwise stop the others first, and never start "
+            "them again"
         )
     return tuple(each for each in found if found[each] is Presence.SILENT)
 

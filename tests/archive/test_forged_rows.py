@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from storage import keys, rows
 from storage.check import fsck
+from storage.erasure.erased_ranges import under
 from tests.archive.archiving import NewNode, Site, keys_in, steled, succeeds
 from tests.archive.test_forgeries import forging, restore
 from tests.commands import stele
@@ -55,6 +56,21 @@ def test_a_ledger_that_could_be_deleted_is_not_restored(made, monkeypatch, place
     putting(monkeypatch, lambda row: {keys.ledger_row("books"): rows.encode(replace(row, **changes))})
     assert "books: verified" not in restore(made, made.folder / place).refused(1, "books")
     assert steled("check-backup", made.folder / place, "--policy", made.policy).code == 1
+
+
+@pytest.mark.parametrize(
+    "change", [lambda row: row.replace(b'"a"}', b'"b"}'), lambda row: rows.erased_revision(row, 1)]
+)
+def test_a_signed_content_that_was_changed_or_removed_is_not_restored(made, monkeypatch, change):
+    def forge_content(store, _):
+        batch = store.engine.batch()
+        for key, row in store.engine.walk(*under(b"D")):
+            if b'{"key":"a"}' in row:
+                batch.put(key, change(row))
+        store.engine.write(batch)
+
+    forging(monkeypatch, forge_content)
+    restore(made, made.folder / "backups").refused(1, "books")
 
 
 @pytest.mark.parametrize("place", ["place", "backups"])

@@ -253,6 +253,19 @@ def test_a_used_node_id_is_found_before_the_long_checks(made):
         node.restore(made.place, "--policy", made.policy).refused(2, "n0 was a member")
 
 
+@pytest.mark.parametrize(("share", "code", "is_checked"), [(1.1, 74, False), (0.6, 0, True)])
+def test_little_space_is_found_before_the_long_checks(made, tmp_path, share, code, is_checked):
+    """With room for only one of the checks, they run in turn."""
+    free_bytes = 1 << 40
+    with (
+        patch.object(checked_restore, "_revisions_of", return_value=1),
+        patch.object(checked_restore, "_SCRATCH_SIZE_BYTES", int(free_bytes * share)),
+        patch.object(checked_restore.directory, "free_size_bytes", return_value=free_bytes),
+    ):
+        node = restore(made, made.place, rehearsals=tmp_path / "none")
+    assert (node.code, node.is_checked) == (code, is_checked)
+
+
 def test_a_verifier_that_is_killed_proves_nothing(made, tmp_path):
     start = subprocess.Popen
 

@@ -10,6 +10,7 @@ from hashlib import sha256
 import msgspec
 from msgspec import UNSET
 
+from stele.format.names import table_name
 from stele.format.times import parse_time
 from stele.verify import shape
 from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_erasure
@@ -153,6 +154,13 @@ class Chain:
         self.last_at = block.header.at
         self.next_seq = seq + 1
         self.revisions += len(block.revisions)
+
+    def reads_contents(self, table_id: str) -> bool:
+        """Whether a check of a table's next revisions needs more of their contents than the hashes."""
+        table = self.approvals.tables.get(table_name(table_id))
+        if table is None or self.indexes is None or table_id in self.indexes.tables:
+            return True
+        return bool(table.entry.system) or table.entry.declaration is not None
 
     def append_hash(self, hashed: bytes, prev: object) -> None:
         """Append a block of unknown format, checking only its link to the previous block.

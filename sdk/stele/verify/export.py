@@ -183,6 +183,10 @@ class ExportVerifier:
         start, chain, _ = self._begun
         return chain.next_seq - start.from_
 
+    def reads_contents(self, table_id: str) -> bool:
+        """Whether a check of a table's next revisions needs more of their contents than the hashes."""
+        return self._begun is None or self._begun[1].reads_contents(table_id)
+
     def root(self) -> bytes:
         """The root of the blocks checked so far, for an export that begins at block 0."""
         return TreeBuilder().root() if self._begun is None else self._begun[1].tree.root()
