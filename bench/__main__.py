@@ -266,6 +266,8 @@ def size_command(
 
 def _compiled(commit: str | None, folder: Path) -> Code:
     """The code of a commit or of this checkout, with bytecode, so that a timed start compiles nothing."""
+    if (folder / "build").exists():  # from an earlier run with the same data
+        shutil.rmtree(folder / "build")
     code, _ = large_ledger.code_of(commit, folder, folder)
     builds.compile_packages(code.python_path)
     return code
