@@ -9,7 +9,9 @@ import pytest
 from stele.common.errors import InputError
 from stele.journal.verifying import VerifiedExport
 from stele.rules.errors import RuleBroken
-from stele.verify.errors import VerificationError
+from stele.verify.errors import Malformed, VerificationError
+from stele.verify.export import verify_export
+from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX, EXPORT_START_SIZE_BYTES_MAX
 from stele.verify.policy import TrustPolicy
 from tests.commands import stele
 from tests.releases import RELEASES, unpack
@@ -38,15 +40,15 @@ REASONS = {
     "block-tx": ": tx:",
     "block-time": ": at:",
     "genesis": "block 0: name:|another than genesis",
-    "seal-form": "without state_root|corrections without any",
-    "seal-corrections": ": corrections:",
+    "seal-form": "without state_root|corrections without any|corrections: expected 'a time",
+    "seal-corrections": ": corrections: (?!expected 'a time)",
     "state-root": ": state root:",
     "info-hash": "; info:",
-    "erasure-form": "without versions or reason|ranges of versions",
+    "erasure-form": "without versions or reason|ranges of versions|revisions of an erasure",
     "erasure-match": "expected 'erasure'|what it erased",
-    "erasure-signature": "the erasure of .*: the signature",
+    "erasure-signature": "the erasure of .*: the signature|of an erasure alone",
     "erasure-target": "erases .* by no block",
-    "correction": ": previous_at:",
+    "correction": ": previous_at:|revisions of a correction",
     "revision-count": ": revision_count:",
     "revision-root": ": revision_root:",
     "revision-form": ": revision 0: ",
@@ -55,7 +57,7 @@ REASONS = {
     "catalogue-alone": "only revision of its block",
     "revision-signature": "signed twice|not of this write|not verified its user",
     "catalogue-entry": "entry has the name|catalogue is withheld|no earlier revision has created",
-    "catalogue-order": "exists already, and cannot|the id in its next entry",
+    "catalogue-order": r"exists already, and cannot|the id in its next entry|@\d+ was created by no block",
     "revision-table": ": table '.*' was created by no block|dropped or was never created",
     "revision-version": ": (version|prev_seq) of '",
     "block-missing": "blocks of the export",
@@ -140,6 +142,22 @@ def test_the_example(example):
         expected[name] = VALID if check.startswith("rule-") else check
         found[name] = example(FOLDER / name, policy)
     assert found == expected
+
+
+@pytest.mark.parametrize(
+    ("number", "limit_bytes", "check"),
+    [(0, EXPORT_START_SIZE_BYTES_MAX, "head-form"), (2, EXPORT_LINE_SIZE_BYTES_MAX, "block-form")],
+)
+def test_both_refuse_a_line_that_is_too_long(number, limit_bytes, check, example, tmp_path):
+    """These files are too large to be vectors."""
+    lines = bytes(make.plain()).splitlines()
+    lines[number] = lines[number].ljust(limit_bytes)
+    verify_export(lines, None)
+    lines[number] += b" "
+    with pytest.raises(Malformed, match=": bytes: "):
+        verify_export(lines, None)
+    (tmp_path / "long").write_bytes(b"\n".join(lines))
+    assert example(tmp_path / "long", None) == check
 
 
 @pytest.mark.parametrize("release", RELEASES)

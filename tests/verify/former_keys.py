@@ -77,6 +77,11 @@ def answers():
     yield "answer of other former keys than its checkpoint", text, answer("n0b", "n1b"), False
 
 
+def undated_answer():
+    """A policy, and an answer of its former keys whose time cannot be compared with their replacement."""
+    return policy(line("n0", "n1", "n2")), answer("n1", "n2", sealed_at="0 o'clock")
+
+
 MALFORMED = (
     "#stele-former-keys",
     line("n0", at="2026-11-18"),

@@ -7,7 +7,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from stele.format.cosignature import Cosigner
 from stele.format.key_statement import ROUTINE, retire_replica_text, set_log_text, set_replica_text
 from stele.format.note import SigningKey, sign_note
-from stele.verify.note import VerifierKey
+from stele.verify.note import ML_DSA_44, VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.succession import KEY_LEDGER, KeyReplay, Standing, Succession, carry_over
 from tests.verify.cosigning import cosign
@@ -75,6 +75,24 @@ class Keys:
 
     def follow(self, policy: TrustPolicy, since: Succession | None = None) -> Succession | None:
         return carry_over(policy, self.standings(), self.notes, since)
+
+
+def invalid_statements():
+    """By the words of their refusal: documents for `founded()` that have all signatures, and one fault."""
+    log, new = Keys().log, cosigner_key("n3")
+    joins, renamed = set_replica_text("n3", [str(new)]), SigningKey(f"other/{KEY_LEDGER}", private("log2"))
+    more = [VerifierKey(new.name, ML_DSA_44, bytes([each]) * 1_312) for each in range(2)]
+
+    def stated(text, key=None):
+        return {"statement": sign_note(text, log, key or plain("n3"))}
+
+    return {
+        "keys of a statement": stated(joins + "".join(f"{each}\n" for each in more)),
+        "verifier key": stated(f"{joins}{new.name}\n"),
+        "known kind": stated(joins.replace("set replica", "add replica")),
+        "name of the log": stated(set_log_text(renamed.verifier_key()), renamed),
+        "has no statement": {"statement": [stated(joins)["statement"]]},
+    }
 
 
 def founded() -> Keys:

@@ -11,7 +11,7 @@ from stele.format.key_statement import reset_log_text
 from stele.format.note import SigningKey, sign_note
 from stele.verify import ProofVerifier, TrustPolicy, verify_answer, verify_receipt
 from stele.verify.checkpoint import parse_checkpoint
-from stele.verify.errors import InvalidPolicy, OtherKeys
+from stele.verify.errors import InvalidPolicy, Malformed, OtherKeys
 from stele.verify.former_keys import ReplacedKeys
 from tests.verify import former_keys as made
 from tests.verify.journal import Write
@@ -33,6 +33,12 @@ def test_receipts(name):
         with pytest.raises(OtherKeys) as raised:
             verify(receipt, policy)
         assert isinstance(raised.value, ReplacedKeys) == ("late" in name)
+
+
+def test_former_keys_do_not_count_for_an_answer_without_a_time():
+    text, members = made.undated_answer()
+    with pytest.raises(Malformed, match="is not a time"):
+        verify_answer(json.dumps(members).encode(), TrustPolicy.parse(text))
 
 
 @pytest.mark.parametrize("line", made.MALFORMED)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from stele.verify.approvals import RequiredSigners
-from stele.verify.errors import Unapproved
+from stele.verify.errors import InvalidSignature, Unapproved
 from tests.storage.apply.signing import signers
 
 
@@ -17,3 +17,9 @@ def test_they_are_demanded_of_every_table_that_a_query_may_read_under_the_name(t
     required.check("invoices", "o1", 0, 5, [])
     with pytest.raises(Unapproved):
         required.check(table, "o1", 0, 5, [])
+
+
+@pytest.mark.parametrize(("copies", "required"), [(1, 0), (1, 2), (2, 2), (0, 1)])
+def test_the_number_must_be_one_that_distinct_keys_can_reach(copies, required):
+    with pytest.raises(InvalidSignature, match="signatures required"):
+        RequiredSigners("orders", (signers("ada")[0].verifier_key(),) * copies, required)

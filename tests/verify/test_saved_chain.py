@@ -10,8 +10,10 @@ import pytest
 
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Mismatch, VerificationError
-from stele.verify.saved_chain import mark, restored, saved
+from stele.verify.saved_chain import OtherVersion, head_of, mark, restored, saved, take_up
+from stele.verify.store import StateDamaged, Store
 from tests.verify.journal import LEDGER, Journal, Write, sample, to_line
+from tests.verify.test_state_proofs import node, split
 from tests.verify.test_verify_seals import sealed
 
 ID = LEDGER.hex()
@@ -103,6 +105,56 @@ def forged(frames: list[bytes], number: int, change: Any) -> list[bytes]:
     change(content)
     made = [*frames[:number], msgspec.msgpack.encode(content), *frames[number + 1 : -1]]
     return [*made, hashlib.sha256(b"".join(made)).digest()]
+
+
+def test_a_replay_of_another_format_is_not_resumed():
+    journal = sealed()
+
+    def next_format(head):
+        head[0] += 1
+
+    with pytest.raises(OtherVersion):
+        restored(forged(replayed(journal)[1], 0, next_format), ID, journal.name)
+
+
+def test_a_bucket_has_whole_rows():
+    journal = sealed()
+
+    def one_more_byte(buckets):
+        buckets[0] += b"\0"
+
+    with pytest.raises(Malformed, match="rows"):
+        restored(forged(replayed(journal)[1], 3, one_more_byte), ID, journal.name)
+
+
+@pytest.mark.parametrize("part", ["node", "bucket"])
+def test_a_damaged_state_map_is_not_blamed_on_the_journal(part):
+    journal, store = Journal(), Store(budget_bytes=0)
+    table = journal.create_table("cars")
+    for _ in range(2):
+        journal.append([Write(table, f"k{number}", {}) for number in range(20)])
+        journal.seal()
+    *before, seal, update, last_seal = journal.export()[1:]
+    chain = Chain(ID, journal.name, store=store)
+    for line in before:
+        chain.append(line)
+    at = mark(chain, 0, b"")
+    chain.append(seal)
+    head, rows = head_of(chain, at), journal.state_rows(at.size)
+    # The hash of the root's first child, or the leaf hash in a row.
+    intact = node(split(sorted(rows.items()), 0)[0], 2) if part == "node" else rows[min(rows)][16:]
+    for number in range(store.add(b"")):
+        store.write(number, store.read(number).replace(intact, intact[::-1]))
+
+    resumed = Chain(ID, journal.name, store=store)
+    take_up(resumed, head)
+    with pytest.raises(StateDamaged, match=part):
+        verify_blocks(resumed, [seal, update, last_seal])
+
+
+def verify_blocks(chain, lines):
+    for line in lines:
+        chain.append(line)
 
 
 def test_a_forged_version_does_not_fit_the_map() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from stele.verify.errors import InvalidProof, Malformed, VerificationError
-from stele.verify.state_map import StateRow, verify_state
+from stele.verify.state_map import StateRow, place_of, verify_state
 from tests.verify import naive_map
 
 EMPTY = bytes(32)
@@ -137,3 +137,35 @@ def test_no_other_bits_say_what_is_left_out() -> None:
     for other in (bits + b"\0", b"\0" + bits, bits[:-1]):
         with pytest.raises(Malformed):
             verify_state({**honest, "empty": base64.b64encode(other).decode()}, key_hash, root)
+
+
+def test_a_sibling_without_rows_must_be_left_out():
+    rows, key_hash = rows_of(60), bytes(32)
+    honest, root = naive_map.prove(rows, key_hash), naive_map.root(rows)
+    depth, held, siblings = ways(sorted(rows.items()), key_hash, honest["bucket_depth"] // 2)[-1]
+    assert shown(depth, held, siblings, [each == EMPTY for each in siblings]) == honest
+    with pytest.raises(Malformed, match="zeros"):
+        verify_state(shown(depth, held, siblings, [False] * len(siblings)), key_hash, root)
+
+
+@pytest.mark.parametrize(("count", "rest"), [(13, b""), (1, b"\xff")], ids=["too many", "a part"])
+def test_a_bucket_has_at_most_twelve_whole_rows_even_if_the_root_covers_more(count, rest):
+    rows = [*sorted(rows_of(count).items()), (rest, b"")]
+    root = hashlib.sha256(b"\2\0" + b"".join(map(b"".join, rows))).digest()
+    with pytest.raises(Malformed, match="rows"):
+        verify_state(shown(0, rows, [], []), bytes(32), root)
+
+
+@pytest.mark.parametrize(("cut_place", "cut_root"), [(1, 0), (0, 1)])
+def test_a_place_and_a_root_are_whole_hashes(cut_place, cut_root):
+    """A truncated place would match no row, and so prove that a present key is absent."""
+    rows = rows_of(1)
+    (place,) = rows
+    with pytest.raises(Malformed, match="place and state root"):
+        verify_state(naive_map.prove(rows, place), place[cut_place:], naive_map.root(rows)[cut_root:])
+
+
+@pytest.mark.parametrize(("table", "key"), [("t@1", "\ud800"), ("\ud800@1", "k")])
+def test_a_lone_surrogate_has_no_place(table, key):
+    with pytest.raises(Malformed, match="surrogate"):
+        place_of("0" * 32, table, key)

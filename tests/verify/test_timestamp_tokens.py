@@ -12,15 +12,25 @@ from typing import NamedTuple
 import pytest
 from cryptography import x509
 from cryptography.hazmat import asn1
-from cryptography.hazmat.primitives.asymmetric import padding, rsa
+from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from stele.client.models import Timestamp
+from stele.format.note import sign_note
 from stele.report.timestamps import Coverage
+from stele.verify.checkpoint import Checkpoint
 from stele.verify.errors import InvalidTimestamp
-from stele.verify.timestamp import stated_by, verify_timestamp
+from stele.verify.timestamp import (
+    TOKEN_SIZE_BYTES_MAX,
+    check_stamped,
+    parse_authorities,
+    stamped_data,
+    stated_by,
+    verify_timestamp,
+)
+from tests.verify.journal import KEY
 
 TEXT = f"bank/loans\n1\n{b64encode(bytes(32)).decode()}\n"
 PSS = padding.PSS(padding.MGF1(SHA256()), 32)
@@ -36,13 +46,15 @@ class Holder(NamedTuple):
     key: rsa.RSAPrivateKey
 
 
-def certified(name: str, key: int, issuer: Holder | None, *extensions: x509.ExtensionType) -> Holder:
+def certified(
+    name: str, key: int, issuer: Holder | None, *extensions: x509.ExtensionType, public=None, serial=None
+) -> Holder:
     subject = x509.Name.from_rfc4514_string(f"CN={name}")
     builder = x509.CertificateBuilder(
         issuer.certificate.subject if issuer else subject,
         subject,
-        KEYS[key].public_key(),
-        x509.random_serial_number(),
+        public or KEYS[key].public_key(),
+        serial or x509.random_serial_number(),
         datetime(2020, 1, 1, tzinfo=UTC),
         datetime(2022, 1, 1, tzinfo=UTC),
     )
@@ -99,12 +111,17 @@ class Token:
     named: Holder | None = None
     parameters: bytes = PSS_PARAMETERS
     salt_size_bytes: int = 32
+    nonce: bytes = b""
+    imprint_hash: tuple[bytes, str] = (HASH, "sha256")
+    signer_count: int = 1
+    certificates: tuple[Holder, ...] | None = None
 
     def encoded(self) -> bytes:
         certificate, key = self.signer
-        imprint = der(0x30, HASH, der(4, hashlib.sha256(self.text.encode()).digest()))
+        algorithm, name = self.imprint_hash
+        imprint = der(0x30, algorithm, der(4, hashlib.new(name, self.text.encode()).digest()))
         one, time = der(2, b"\1"), der(0x18, self.time.encode())
-        content = der(0x30, one, oid("1.2.3"), imprint, one, time, self.accuracy)
+        content = der(0x30, one, oid("1.2.3"), imprint, one, time, self.accuracy, self.nonce)
         named = der(
             0x30, der(0x30, der(0x30, der(4, (self.named or self.signer).certificate.fingerprint(SHA256()))))
         )
@@ -125,9 +142,11 @@ class Token:
             der(0x30, pss if self.is_pss else pkcs1),
             der(4, key.sign(signed, salted if self.is_pss else padding.PKCS1v15(), SHA256())),
         )
-        chain = sorted(each.certificate.public_bytes(Encoding.DER) for each in (self.signer, self.issuer))
+        holders = self.certificates or (self.signer, self.issuer)
+        chain = sorted(each.certificate.public_bytes(Encoding.DER) for each in holders)
         wrapped = der(0x30, TST_INFO, der(0xA0, der(4, content)))
-        data = der(0x30, der(2, b"\3"), der(0x31, HASH), wrapped, der(0xA0, *chain), der(0x31, signer))
+        signers = der(0x31, signer * self.signer_count)
+        data = der(0x30, der(2, b"\3"), der(0x31, HASH), wrapped, der(0xA0, *chain), signers)
         status = der(0x30, asn1.encode_der(self.status))
         return der(0x30, status, der(0x30, oid("1.2.840.113549.1.7.2"), der(0xA0, data)))
 
@@ -189,6 +208,76 @@ INVALID = {
 def test_an_invalid_token_is_refused(fault: str, is_pss: bool) -> None:
     with pytest.raises(InvalidTimestamp):
         verified(replace(INVALID[fault], is_pss=is_pss).encoded())
+
+
+TWIN = certified("twin", 2, ISSUER, FOR_TIMESTAMPS, serial=SIGNER.certificate.serial_number)
+ELLIPTIC = certified(
+    "signer", 2, ISSUER, FOR_TIMESTAMPS, public=ec.derive_private_key(1, ec.SECP256R1()).public_key()
+)
+PSS_TOKEN = Token(is_pss=True)
+REFUSALS = {
+    "several certificates": Token(certificates=(SIGNER, TWIN, ISSUER)).encoded(),
+    "2 signers": replace(PSS_TOKEN, signer_count=2).encoded(),
+    "other content": PSS_TOKEN.encoded().replace(b"20210101235959Z", b"20200101235959Z"),
+    "lacks the certificate": replace(PSS_TOKEN, certificates=(ISSUER,)).encoded(),
+    "is not SHA-256": replace(
+        PSS_TOKEN, imprint_hash=(der(0x30, oid("1.3.14.3.2.26"), der(5)), "sha1")
+    ).encoded(),
+    "needs an RSA key": replace(PSS_TOKEN, signer=ELLIPTIC).encoded(),
+}
+
+
+@pytest.mark.parametrize("fault", REFUSALS)
+def test_a_refusal_names_the_fault(fault):
+    with pytest.raises(InvalidTimestamp, match=fault):
+        verified(REFUSALS[fault])
+
+
+@pytest.mark.parametrize("read", [verified, stated_by])
+def test_a_granted_request_has_a_token(read):
+    with pytest.raises(InvalidTimestamp):
+        read(der(0x30, der(0x30, der(2, b"\0"))))
+
+
+@pytest.mark.parametrize("token", [Token(time="20210101235959+0100"), INVALID["negative accuracy"]])
+def test_no_time_is_stated_with_an_offset_or_a_negative_accuracy(token):
+    with pytest.raises(InvalidTimestamp, match="its time or its accuracy"):
+        stated_by(token.encoded())
+
+
+@pytest.mark.parametrize("nonce", [b"", der(2, b"\6")])
+def test_a_reply_has_the_nonce_of_its_request(nonce):
+    assert verify_timestamp(Token(nonce=der(2, b"\7")).encoded(), TEXT, [ROOT.certificate], nonce=7)
+    with pytest.raises(InvalidTimestamp, match="nonce"):
+        verify_timestamp(Token(nonce=nonce).encoded(), TEXT, [ROOT.certificate], nonce=7)
+
+
+def oversized(text=TEXT):
+    """A valid token, which an unused certificate makes too large."""
+    filler = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.2.3"), bytes(TOKEN_SIZE_BYTES_MAX))
+    return Token(text=text, certificates=(SIGNER, ISSUER, certified("unused", 1, ROOT, filler))).encoded()
+
+
+@pytest.mark.parametrize("read", [verified, stated_by, lambda reply: check_stamped(reply, TEXT)])
+def test_a_token_that_is_too_large_is_not_decoded(read):
+    with pytest.raises(InvalidTimestamp, match="bytes of a timestamp"):
+        read(oversized())
+
+
+def test_a_token_and_its_note_are_for_their_checkpoint_even_without_an_authority():
+    note = sign_note(TEXT, KEY)
+    token = Token(text=note).encoded()
+    check_stamped(token, stamped_data(Checkpoint("bank/loans", 1, bytes(32)), note))
+    with pytest.raises(InvalidTimestamp, match="not for this checkpoint"):
+        check_stamped(token, TEXT)
+    with pytest.raises(InvalidTimestamp, match="another checkpoint"):
+        stamped_data(Checkpoint("bank/loans", 2, bytes(32)), note)
+
+
+def test_authorities_are_certificates_in_pem():
+    assert parse_authorities(ROOT.certificate.public_bytes(Encoding.PEM)) == [ROOT.certificate]
+    with pytest.raises(InvalidTimestamp, match="PEM"):
+        parse_authorities(ROOT.certificate.public_bytes(Encoding.DER))
 
 
 @pytest.mark.system

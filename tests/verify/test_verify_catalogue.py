@@ -7,7 +7,7 @@ import base64
 import pytest
 
 from stele.format.signed_write import Approvals
-from stele.verify.errors import VerificationError
+from stele.verify.errors import BrokenChain, VerificationError
 from stele.verify.export import verify_export
 from stele.verify.history import CATALOGUE
 from stele.verify.policy import TrustPolicy
@@ -94,6 +94,14 @@ def test_an_erasure_names_a_table_that_was_created() -> None:
     journal.erase("t@2", "ada", 0)
     with pytest.raises(VerificationError, match="created by no block"):
         verify_export(journal.export(), VERIFIER)
+
+
+def test_the_first_entry_of_a_name_creates_a_table_even_if_versions_are_not_tracked() -> None:
+    journal = changed()
+    journal.append([Write(CATALOGUE, "u", SAME | {"name": "u"}, version=1, prev_seq=1)])
+    verify_export(journal.export(2), None, history=False)
+    with pytest.raises(BrokenChain, match="u@1 was created by no block"):
+        verify_export(journal.export(), VERIFIER, history=False)
 
 
 def test_a_change_of_a_table_has_a_block_of_its_own() -> None:

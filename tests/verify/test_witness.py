@@ -92,6 +92,13 @@ def test_each_refusal_has_its_status(records: Records) -> None:
     assert (refused(witness, 5, (), SIZE_5)).size == 8
 
 
+def test_an_empty_tree_has_only_one_root(records):
+    witness = service(records)
+    forged = sign_note(f"harbour\n0\n{b64encode(LEAVES[0]).decode()}\n", LOG_KEY)
+    assert refused(witness, 0, (), forged).status == 422
+    assert add(witness, 0, (), signed(0))
+
+
 def test_a_proof_from_nothing_is_empty(records: Records) -> None:
     assert (refused(service(records), 0, PATH_5_TO_8, SIZE_8)).status == 422
 

@@ -77,7 +77,9 @@ def after(corrections: Corrections, block: shape.Block, last_at: str) -> Correct
     if not isinstance(correction, shape.Correction):
         return corrections
     if header.revision_count:
-        raise Mismatch(f"block {header.seq}: revision_count", expected=0, found=header.revision_count)
+        raise Mismatch(
+            f"block {header.seq}: revisions of a correction", expected=0, found=header.revision_count
+        )
     if not correction.reason:
         raise Malformed(f"block {header.seq}: a correction without reason")
     if last_at and correction.previous_at != last_at:

@@ -86,7 +86,9 @@ class Erasures:
                 raise Mismatch(f"block {seq}: kind", expected="erasure", found=block.header.kind)
             return
         if block.header.revision_count:
-            raise Mismatch(f"block {seq}: revision_count", expected=0, found=block.header.revision_count)
+            raise Mismatch(
+                f"block {seq}: revisions of an erasure", expected=0, found=block.header.revision_count
+            )
         _check_ranges(erasure, seq)
         self._counts.pop(seq, None)
         for number in range(claims):

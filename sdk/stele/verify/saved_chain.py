@@ -118,7 +118,7 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
     """
     head = head_of(chain, marked, with_keys=True)
     if chain.history is None or chain.state is None:
-        raise Malformed("a chain without history cannot be saved")
+        raise AssertionError("head_of refuses a chain without history")
     digest = hashlib.sha256()
     puts, ended = iter(chain.history.replaced), iter(chain.approvals.ended_retentions)
     lifetimes = chain.lifetimes.saved()
@@ -198,7 +198,7 @@ def restored(
     chain = Chain(ledger, name, replaced=replaced, reread=reread, new_rows=new_rows)
     history, state = chain.history, chain.state
     if history is None or state is None:
-        raise Malformed("a chain without history cannot be resumed")
+        raise AssertionError("a chain that starts at block 0 has a history and a state map")
     try:
         first = following()
         if _decode_version(first).stele_saved != _VERSION:

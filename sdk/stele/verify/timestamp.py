@@ -146,7 +146,7 @@ def verify_timestamp(
 def _signed_data(response: bytes) -> SignedData:
     token = asn1.decode_der(Reply, response).token
     if token is None:
-        raise ValueError("the reply has no token")
+        raise AssertionError("rfc3161_client refuses a reply without a token")
     return token.signed_data
 
 

@@ -1,20 +1,32 @@
 """Policies, checkpoints, consistency, and changes of keys."""
 
 import json
+from base64 import b64decode, b64encode
 from dataclasses import replace
 from itertools import combinations_with_replacement
 
 from stele.format.key_statement import reset_log_text, set_log_text
 from stele.format.note import SigningKey, sign_note
 from stele.verify.note import ML_DSA_44, VerifierKey
-from tests.typescript.vectors.builders import changed, claim, growth_path, receipt, sealed, written
+from stele.verify.state_map import place_of
+from tests.typescript.vectors.builders import (
+    CARS,
+    REMOVED,
+    changed,
+    claim,
+    growth_path,
+    receipt,
+    sealed,
+    written,
+)
 from tests.typescript.vectors.judge import REFUSED, VALID, Vector
 from tests.verify import former_keys
 from tests.verify.claims import COSIGNERS, REPLICAS
 from tests.verify.cosigning import cosign
-from tests.verify.journal import KEY, VERIFIER, Write
-from tests.verify.key_ledger import cosigner_key, founded, private
+from tests.verify.journal import KEY, LEDGER, VERIFIER, Write
+from tests.verify.key_ledger import cosigner_key, founded, invalid_statements, private
 from tests.verify.test_succession import policy as founders_policy
+from tests.verify.test_timestamp_tokens import Token, oversized
 
 KEYS = f"log {VERIFIER}\n" + "".join(f"witness n{index} {key}\n" for index, key in enumerate(COSIGNERS))
 TWO = f"{KEYS}group g 2 n0 n1 n2\nquorum g\n"
@@ -22,7 +34,16 @@ NESTED = f"{KEYS}group __proto__ any n0 n1\ngroup both all __proto__ n2\nquorum 
 
 
 def vectors():
-    for group in (_policies, _checkpoints, _growth, _successions, _former_keys):
+    for group in (
+        _policies,
+        _checkpoints,
+        _growth,
+        _successions,
+        _statements,
+        _former_keys,
+        _timestamps,
+        _state_proofs,
+    ):
         yield from group()
 
 
@@ -33,8 +54,41 @@ def _former_keys():
         yield Vector(
             name, VALID if is_valid else REFUSED, "answer", {"text": json.dumps(members), "policy": policy}
         )
+    policy, members = former_keys.undated_answer()
+    yield Vector(
+        "undated answer of former keys", REFUSED, "answer", {"text": json.dumps(members), "policy": policy}
+    )
     for line in former_keys.MALFORMED:
         yield Vector(f"policy with {line!r}", REFUSED, "policy", {"text": f"{TWO}{line}\n"})
+
+
+def _timestamps():
+    prover = sealed(written({}))
+    head = {"size": prover.size, "root": prover.journal.root().hex(), "path": [], "note": prover.note}
+    for name, expected, token in (
+        ("of the receipt's checkpoint", VALID, Token(text=prover.note).encoded()),
+        ("that is too large", REFUSED, oversized(prover.note)),
+        ("without a token", REFUSED, bytes.fromhex("30053003020100")),
+    ):
+        timestamp = head | {"token": b64encode(token).decode()}
+        yield receipt(f"timestamp {name}", expected, claim(prover, "current") | {"timestamp": timestamp})
+
+
+def _state_proofs():
+    """The root of the state map is divided once, and has a child without rows."""
+    journal = written()
+    unused = place_of(LEDGER.hex(), "$tables@0", "cars")[0] >> 6 ^ 1
+    keys = [key for key in map(str, range(30)) if place_of(LEDGER.hex(), CARS, key)[0] >> 6 != unused][:13]
+    journal.append([Write(CARS, key, {}) for key in keys])
+    true = claim(sealed(journal), "current", keys[0])
+    state = true["proof"]["document"]["state"]
+    shown, at = b64decode(state["siblings"]), 32 * (8 - b64decode(state["empty"])[0].bit_length())
+    zeros = b64encode(shown[:at] + bytes(32) + shown[at:]).decode()
+    yield receipt("state proof with an empty sibling", VALID, true)
+    forged = changed(
+        changed(true, "proof.document.state.empty", REMOVED), "proof.document.state.siblings", zeros
+    )
+    yield receipt("state proof that shows an empty sibling", REFUSED, forged)
 
 
 def _policies():
@@ -141,6 +195,14 @@ def _followed(name, keys, expected=VALID):
             "notes": [*keys.notes],
         }
         yield Vector(f"keys {name}, policy {number}", expected, "succession", inputs)
+
+
+def _statements():
+    for fault, document in invalid_statements().items():
+        keys = founded()
+        keys.journal.append([Write(keys.table, "key", document)])
+        keys.seal("n0", "n1", "n2", "w1")
+        yield from _followed(f"with a refused statement ({fault})", keys)
 
 
 def _successions():

@@ -29,6 +29,8 @@ POLICIES = {
 OTHER_HASH = "ab" * 32
 REVISION = "2.revisions.0"
 DECLARATION = json.loads(msgspec.json.encode(DECLARED))
+INDEX = {"name": "i", "created_seq": 3, "fields": ["account"], "unique": False}
+INDEX |= {"roots": "_index_roots@2", "sum": "amount"}
 HOLD = {"id": 3, "by": "ada", "key": "k", "reason": "lawsuit"}
 FILES = "_stele_attachments@2"
 FILE = f"1.{sha256(b'k').hexdigest()}.{'cd' * 16}"
@@ -74,12 +76,10 @@ def attached():
 
 
 def indexed(**forged):
-    index = {"name": "i", "created_seq": 3, "fields": ["account"], "unique": False}
-    index |= {"roots": "_index_roots@2", "sum": "amount"}
     draft = Draft(declaration=DECLARATION).entry("_index_roots", system=True)
-    draft.alter(declaration=DECLARATION, indexes=[index]).put("k", {"account": "a", "amount": 7})
+    draft.alter(declaration=DECLARATION, indexes=[INDEX]).put("k", {"account": "a", "amount": 7})
     published = {"erased": 0, "root": root(draft.lines()[-1]["revisions"], 3), **forged}
-    return draft.put("3", published, index["roots"]).seal()
+    return draft.put("3", published, INDEX["roots"]).seal()
 
 
 def concealed():
@@ -88,6 +88,11 @@ def concealed():
     reason = f"concealed {sha256(canonicalize(opening)).hexdigest()}"
     draft = Draft().put().alter(holds=[HOLD | {"by": "", "key": "/", "reason": reason}], concealed_holds=True)
     return draft.set("3.info.statements", opening["statements"])
+
+
+def never_created():
+    entry = {"name": "boats", "state": "active", "indexes": [], "created_seq": 1}
+    return Draft().put("boats", entry, CATALOGUE, version=1, prev_seq=1)
 
 
 def with_reference():
@@ -229,6 +234,7 @@ def members():
         ("erasure-missing", "after the end", erased, f"{REVISION}.erased", 5),
         ("erasure-target", "unwritten version", erased, "3.info.erasure.versions", [[0, 1]]),
         ("erasure-signature", "expired", erased, "3.info.signed", signed(ADA, expires=at(2))),
+        ("erasure-signature", "of a transaction", plain, "2.info.signed", signed(ADA)),
         ("correction", "another previous time", corrected, "3.info.correction.previous_at", at(9)),
         ("revision-count", "too high", plain, "2.header.revision_count", 2),
         ("revision-root", "another hash", plain, "2.header.revision_root", OTHER_HASH),
@@ -242,16 +248,21 @@ def members():
         ("revision-table", "never created", plain, f"{REVISION}.leaf.table", "boats@1"),
     ):
         yield Vector(name, base().set(path, value), breaks)
+    # A part of a journal takes the earlier corrections on trust, so only their form is checked.
+    partial = corrected().set("4.header.corrections", [[3, "noon"]]).part(4, 5)
+    yield Vector("correction without a time", partial, "seal-form", None)
 
 
 def histories():
     for breaks, name, draft in (
         ("erasure-form", "touching ranges", Draft().put().add().erase(versions=[(0, 0), (1, 1)])),
+        ("erasure-form", "with a revision", Draft().put().erase().add("b", {})),
         ("erasure-match", "another key", Draft().put().add("b", {}).withhold(erased=3).erase("b")),
         ("erasure-target", "catalogue", Draft().erase("cars", CATALOGUE, is_marked=False)),
         ("catalogue-alone", "with a document", Draft().add("k", {})),
         ("catalogue-entry", "withheld", Draft().withhold("cars", CATALOGUE)),
         ("catalogue-order", "created twice", Draft().entry()),
+        ("catalogue-order", "never created", never_created()),
         ("revision-table", "dropped", Draft().entry(state="dropped").put()),
         ("revision-version", "gap", Draft().put().put(version=2)),
         ("revision-version", "another block", Draft().put().put(prev_seq=1)),
@@ -265,6 +276,12 @@ def histories():
         ("rule-lifetime", "erased file", attached().erase(f"m.{FILE}", FILES)),
     ):
         yield Vector(name, draft.seal(), breaks)
+    draft = Draft().correct(at(0)).add("k", {}).seal(corrections=[[2, at(0)]])
+    yield Vector("with a revision", draft, "correction")
+    draft = Draft(declaration=DECLARATION).alter(
+        declaration=DECLARATION, indexes=[INDEX | {"created_seq": 2, "roots": CARS}]
+    )
+    yield Vector("no table of roots", draft, "rule-index-root")
     yield Vector("another root", indexed(root=OTHER_HASH), "rule-index-root")
     yield Vector("signed unknown member", plain().set("2.header.zone", 1), "newer")
 
