@@ -81,6 +81,7 @@ def invalid_statements():
     """By the words of their refusal: documents for `founded()` that have all signatures, and one fault."""
     log, new = Keys().log, cosigner_key("n3")
     joins, renamed = set_replica_text("n3", [str(new)]), SigningKey(f"other/{KEY_LEDGER}", private("log2"))
+    following = SigningKey(log.name, private("log2"))
     more = [VerifierKey(new.name, ML_DSA_44, bytes([each]) * 1_312) for each in range(2)]
 
     def stated(text, key=None):
@@ -91,6 +92,7 @@ def invalid_statements():
         "verifier key": stated(f"{joins}{new.name}\n"),
         "known kind": stated(joins.replace("set replica", "add replica")),
         "name of the log": stated(set_log_text(renamed.verifier_key()), renamed),
+        "one of type 01": stated(f"{set_log_text(following.verifier_key())}{new}\n", following),
         "has no statement": {"statement": [stated(joins)["statement"]]},
     }
 

@@ -16,7 +16,7 @@ from stele.rules.declaration import Declaration, Field
 from stele.rules.table import IndexDefinition, TableEntry
 from stele.verify import index_replay
 from stele.verify.chain import Chain
-from stele.verify.errors import VerificationError
+from stele.verify.errors import Incomplete, Mismatch, VerificationError
 from stele.verify.export import verify_export
 from stele.verify.saved_chain import mark, restored, saved
 from tests.verify.journal import LEDGER, VERIFIER, Journal, Write, to_line
@@ -264,3 +264,15 @@ def test_the_second_reading_is_not_trusted(books):
     ]:
         with pytest.raises(VerificationError, match=fault):
             books.verify(reread=lambda *_, lines=lines: lines)
+
+
+@pytest.mark.parametrize(("shows_block", "error"), [(True, Mismatch), (False, Incomplete)])
+def test_a_second_reading_cannot_hide_the_documents_that_a_root_leaves_out(shows_block, error):
+    books = Books()
+    books.put("a")
+    emptied = to_line(books.journal.blocks[-1] | {"revisions": []})
+    books.index()
+    books.seal(root=root([], 0))
+    chain = Chain(LEDGER.hex(), books.journal.name, reread=lambda *_: [emptied] * shows_block)
+    with pytest.raises(error, match="read"):
+        list(map(chain.append, books.journal.export()[1:]))

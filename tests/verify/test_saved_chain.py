@@ -11,6 +11,7 @@ import pytest
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Mismatch, VerificationError
 from stele.verify.saved_chain import OtherVersion, head_of, mark, restored, saved, take_up
+from stele.verify.state_map import place_of
 from stele.verify.store import StateDamaged, Store
 from tests.verify.journal import LEDGER, Journal, Write, sample, to_line
 from tests.verify.test_state_proofs import node, split
@@ -107,6 +108,17 @@ def forged(frames: list[bytes], number: int, change: Any) -> list[bytes]:
     return [*made, hashlib.sha256(b"".join(made)).digest()]
 
 
+def test_a_replay_is_resumed_only_under_its_own_name():
+    with pytest.raises(Mismatch, match="journal of"):
+        restored(replayed(sealed())[1], ID, "other")
+
+
+def test_a_frame_of_another_shape_is_refused():
+    journal = sealed()
+    with pytest.raises(Malformed, match="cannot be read"):
+        restored(forged(replayed(journal)[1], 1, lambda keys: keys.append(0)), ID, journal.name)
+
+
 def test_a_replay_of_another_format_is_not_resumed():
     journal = sealed()
 
@@ -131,8 +143,8 @@ def test_a_bucket_has_whole_rows():
 def test_a_damaged_state_map_is_not_blamed_on_the_journal(part):
     journal, store = Journal(), Store(budget_bytes=0)
     table = journal.create_table("cars")
-    for _ in range(2):
-        journal.append([Write(table, f"k{number}", {}) for number in range(20)])
+    for count in (20, 1):
+        journal.append([Write(table, f"k{number}", {}) for number in range(count)])
         journal.seal()
     *before, seal, update, last_seal = journal.export()[1:]
     chain = Chain(ID, journal.name, store=store)
@@ -141,20 +153,17 @@ def test_a_damaged_state_map_is_not_blamed_on_the_journal(part):
     at = mark(chain, 0, b"")
     chain.append(seal)
     head, rows = head_of(chain, at), journal.state_rows(at.size)
-    # The hash of the root's first child, or the leaf hash in a row.
-    intact = node(split(sorted(rows.items()), 0)[0], 2) if part == "node" else rows[min(rows)][16:]
+    # The hash of a child of the root that the update does not enter, or the leaf hash that it replaces.
+    place = place_of(ID, table, "k0")
+    sibling = split(sorted(rows.items()), 0)[place[0] >> 6 ^ 1]
+    intact = node(sibling, 2) if part == "node" else rows[place][16:]
     for number in range(store.add(b"")):
         store.write(number, store.read(number).replace(intact, intact[::-1]))
 
     resumed = Chain(ID, journal.name, store=store)
     take_up(resumed, head)
-    with pytest.raises(StateDamaged, match=part):
-        verify_blocks(resumed, [seal, update, last_seal])
-
-
-def verify_blocks(chain, lines):
-    for line in lines:
-        chain.append(line)
+    with pytest.raises(StateDamaged):
+        list(map(resumed.append, [seal, update, last_seal]))
 
 
 def test_a_forged_version_does_not_fit_the_map() -> None:

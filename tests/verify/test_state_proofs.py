@@ -139,13 +139,30 @@ def test_no_other_bits_say_what_is_left_out() -> None:
             verify_state({**honest, "empty": base64.b64encode(other).decode()}, key_hash, root)
 
 
-def test_a_sibling_without_rows_must_be_left_out():
+def test_a_proof_shows_exactly_the_siblings_that_have_rows():
     rows, key_hash = rows_of(60), bytes(32)
     honest, root = naive_map.prove(rows, key_hash), naive_map.root(rows)
     depth, held, siblings = ways(sorted(rows.items()), key_hash, honest["bucket_depth"] // 2)[-1]
     assert shown(depth, held, siblings, [each == EMPTY for each in siblings]) == honest
     with pytest.raises(Malformed, match="zeros"):
         verify_state(shown(depth, held, siblings, [False] * len(siblings)), key_hash, root)
+    more = base64.b64encode(base64.b64decode(honest["siblings"]) + root).decode()
+    with pytest.raises(Malformed, match="siblings"):
+        verify_state(honest | {"siblings": more}, key_hash, root)
+
+
+def test_the_depth_is_even():
+    rows = rows_of(1)
+    (place,) = rows
+    with pytest.raises(Malformed, match="bucket_depth"):
+        verify_state(naive_map.prove(rows, place) | {"bucket_depth": 1}, place, naive_map.root(rows))
+
+
+def test_a_row_of_another_bucket_is_refused_even_if_the_root_covers_it():
+    held, siblings = [(b"\xff" * 32, naive_map.row_tail(1, 1, bytes(32)))], [b"\1" * 32] * 3
+    root = hashlib.sha256(b"\3" + node(held, 2) + b"".join(siblings)).digest()
+    with pytest.raises(InvalidProof, match="does not belong"):
+        verify_state(shown(2, held, siblings, [False] * 3), bytes(32), root)
 
 
 @pytest.mark.parametrize(("count", "rest"), [(13, b""), (1, b"\xff")], ids=["too many", "a part"])

@@ -223,6 +223,7 @@ REFUSALS = {
     "is not SHA-256": replace(
         PSS_TOKEN, imprint_hash=(der(0x30, oid("1.3.14.3.2.26"), der(5)), "sha1")
     ).encoded(),
+    "lacks the parameters": replace(PSS_TOKEN, parameters=b"").encoded(),
     "needs an RSA key": replace(PSS_TOKEN, signer=ELLIPTIC).encoded(),
 }
 

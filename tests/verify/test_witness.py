@@ -20,6 +20,8 @@ from stele.format.cosignature import Cosigner
 from stele.format.note import SigningKey, sign_note
 from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
+from stele.verify.errors import Malformed
+from stele.verify.limits import ADD_CHECKPOINT_SIZE_BYTES_MAX
 from stele.verify.note import VerifierKey, open_note
 from stele.verify.policy import TrustPolicy, Witness
 from stele.verify.witness import AddCheckpoint, NotCosigned
@@ -97,6 +99,13 @@ def test_an_empty_tree_has_only_one_root(records):
     forged = sign_note(f"harbour\n0\n{b64encode(LEAVES[0]).decode()}\n", LOG_KEY)
     assert refused(witness, 0, (), forged).status == 422
     assert add(witness, 0, (), signed(0))
+
+
+def test_a_request_is_parsed_up_to_a_limit():
+    body = bytes(AddCheckpoint(0, (), SIZE_5)).ljust(ADD_CHECKPOINT_SIZE_BYTES_MAX)
+    assert AddCheckpoint.parse(body).old_size == 0
+    with pytest.raises(Malformed, match="bytes"):
+        AddCheckpoint.parse(body + b" ")
 
 
 def test_a_proof_from_nothing_is_empty(records: Records) -> None:

@@ -225,20 +225,25 @@ def members():
         ("block-time", "leap second", plain, "3.header.at", "2026-12-31T23:59:60.000000Z"),
         ("genesis", "another name", plain, "0.header.name", "other"),
         ("genesis", "second", plain, "2.header.kind", "genesis"),
+        ("genesis", "name in a later block", plain, "2.header.name", "other"),
+        ("seal-form", "corrections in a transaction", plain, "2.header.corrections", [[1, at(1)]]),
         ("seal-form", "no state root", plain, "3.header.state_root", REMOVED),
         ("seal-form", "empty corrections", plain, "3.header.corrections", []),
         ("seal-corrections", "hidden", corrected, "4.header.corrections", REMOVED),
         ("state-root", "another hash", plain, "3.header.state_root", OTHER_HASH),
         ("erasure-form", "no reason", erased, "3.info.erasure.reason", ""),
+        ("erasure-form", "in a transaction", erased, "3.header.kind", "tx"),
         ("erasure-match", "names a seal", erased, f"{REVISION}.erased", 4),
         ("erasure-missing", "after the end", erased, f"{REVISION}.erased", 5),
         ("erasure-target", "unwritten version", erased, "3.info.erasure.versions", [[0, 1]]),
         ("erasure-signature", "expired", erased, "3.info.signed", signed(ADA, expires=at(2))),
         ("erasure-signature", "of a transaction", plain, "2.info.signed", signed(ADA)),
         ("correction", "another previous time", corrected, "3.info.correction.previous_at", at(9)),
+        ("correction", "no reason", corrected, "3.info.correction.reason", ""),
         ("revision-count", "too high", plain, "2.header.revision_count", 2),
         ("revision-root", "another hash", plain, "2.header.revision_root", OTHER_HASH),
         ("revision-form", "put without data", plain, f"{REVISION}.data", REMOVED),
+        ("revision-form", "data without salt", plain, f"{REVISION}.salt", REMOVED),
         ("revision-form", "erased with salt", erased, f"{REVISION}.salt", OTHER_HASH),
         ("revision-prev", "first version", plain, f"{REVISION}.leaf.prev_seq", 1),
         ("revision-signature", "one key twice", plain, f"{REVISION}.leaf.signed", signed(ADA, ADA)),
@@ -248,18 +253,33 @@ def members():
         ("revision-table", "never created", plain, f"{REVISION}.leaf.table", "boats@1"),
     ):
         yield Vector(name, base().set(path, value), breaks)
-    # A part of a journal takes the earlier corrections on trust, so only their form is checked.
-    partial = corrected().set("4.header.corrections", [[3, "noon"]]).part(4, 5)
-    yield Vector("correction without a time", partial, "seal-form", None)
+
+
+def parts():
+    """In a whole journal, a later check would also find these faults."""
+    for breaks, name, draft in (
+        ("block-extra", "next block", plain().set("head.to", 3)),
+        (
+            "seal-form",
+            "correction without a time",
+            corrected().set("4.header.corrections", [[3, "noon"]]).part(4, 5),
+        ),
+        ("erasure-match", "names a seal in a part", plain().withhold(erased=3).seal().part(0, 4)),
+        ("revision-form", "erased by its own block", plain().withhold(erased=2).part(0, 3)),
+    ):
+        yield Vector(name, draft, breaks, None)
 
 
 def histories():
     for breaks, name, draft in (
+        ("seal-form", "with a revision", plain().add("b", {})),
+        ("correction", "not described", Draft().block("correction", at=at(0))),
         ("erasure-form", "touching ranges", Draft().put().add().erase(versions=[(0, 0), (1, 1)])),
         ("erasure-form", "with a revision", Draft().put().erase().add("b", {})),
         ("erasure-match", "another key", Draft().put().add("b", {}).withhold(erased=3).erase("b")),
         ("erasure-target", "catalogue", Draft().erase("cars", CATALOGUE, is_marked=False)),
         ("catalogue-alone", "with a document", Draft().add("k", {})),
+        ("catalogue-entry", "invalid name", Draft().entry("two words")),
         ("catalogue-entry", "withheld", Draft().withhold("cars", CATALOGUE)),
         ("catalogue-order", "created twice", Draft().entry()),
         ("catalogue-order", "never created", never_created()),
@@ -289,7 +309,7 @@ def histories():
 def files():
     """The bytes of each file, by its path."""
     made, index = {f"policies/{name}.policy": text.encode() for name, text in POLICIES.items()}, []
-    for group in (valid, texts, checkpoints, members, histories):
+    for group in (valid, texts, checkpoints, members, parts, histories):
         for name, export, breaks, policy in group():
             data, verdict = bytes(export), {None: "valid", "newer": "newer"}.get(breaks, "invalid")
             stem = (f"{breaks} {name}" if verdict == "invalid" else name).replace(" ", "-")
