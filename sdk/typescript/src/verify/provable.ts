@@ -76,7 +76,11 @@ export async function provedIndex(
   ensure(table?.state === "active" && table.entry, "mismatch", `the proof shows no table ${brief(name)}`);
   const listed = list(object)(table.entry.indexes ?? [], "indexes").find((each) => each.name === index);
   const definition = readProved(optional(IndexDefinition), listed, "index");
-  ensure(definition?.roots, "mismatch", `the proof shows no provable index ${brief(index)}`);
+  ensure(
+    definition?.roots && 0 < definition.created_seq && definition.created_seq < journal.checkpoint.size,
+    "mismatch",
+    `the proof shows no provable index ${brief(index)}`,
+  );
   const roots = await provedTable(journal, head.root.table, tableName(definition.roots));
   ensure(
     roots?.id === definition.roots && roots.state === "active" && roots.entry?.system === true,
