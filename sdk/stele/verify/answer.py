@@ -248,6 +248,7 @@ def _tables(answer: str, lines: _Lines, replicas: TrustPolicy) -> tuple[TableRea
         replicas.check_quorum(signers)
     except Unsigned:  # Replicas of 0.3.0 sign only the answer.
         return None
+    shape.refuse_repeated_members(lists[0], "the list of tables")
     try:
         return msgspec.json.decode(lists[0], type=_Tables).tables
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
