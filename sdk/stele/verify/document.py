@@ -56,7 +56,7 @@ def verify_document(
     proof = with_data(parsed.proof, parsed.data)
     proven = _proven(proof, verifier, table, key, version, moment)
     if found_in(proven) != "document" or proven.revision is None:
-        raise Mismatch("what stands under the key", expected=found_in(proven), found="document")
+        raise AssertionError("a verified proof with data shows no document")
     _check_answer(parsed, proven.revision, key)
     return proven
 

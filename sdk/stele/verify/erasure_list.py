@@ -145,8 +145,6 @@ def verify_erasure_list(text: bytes, policy: Trust) -> ListReport:
     listed = parse_erasure_list(text)
     verifier = ProofVerifier(policy_of(policy), listed.ledger_id, origin=listed.ledger)
     checkpoint = verifier.checkpoint(listed.checkpoint)
-    if checkpoint.origin != listed.ledger:
-        raise Mismatch("ledger of the checkpoint", expected=listed.ledger, found=checkpoint.origin)
     erased = [_erased(each, verifier, listed.checkpoint) for each in listed.erasures]
     hashes = {each.header.seq: leaf_hash(shape.canonical(each.header)) for each in listed.erasures}
     if len(hashes) < len(erased):
