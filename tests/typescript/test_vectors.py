@@ -7,12 +7,24 @@ from pathlib import Path
 
 import pytest
 
+from stele.rules.declaration import Declaration, Field
 from stele.verify.note import ML_DSA_44, VerifierKey
 from tests.node.console.browser import started_browser
 from tests.typescript.package import run, served
-from tests.typescript.vectors import answers, documents, mutations, ranges, signatures, texts, trust
-from tests.typescript.vectors.builders import receipt
-from tests.typescript.vectors.judge import VALID, Vector, judge
+from tests.typescript.vectors import (
+    answers,
+    documents,
+    forgeries,
+    key_statements,
+    mutations,
+    ranges,
+    signatures,
+    texts,
+    trust,
+)
+from tests.typescript.vectors.builders import changed, receipt, sealed, written
+from tests.typescript.vectors.judge import REFUSED, VALID, Vector, judge
+from tests.verify.range_prover import POSTINGS, request_of
 
 pytestmark = pytest.mark.system
 
@@ -30,7 +42,7 @@ MUTATED = (
 
 @pytest.fixture(scope="module")
 def named():
-    groups = (answers, documents, signatures, texts, trust)
+    groups = (answers, documents, forgeries, key_statements, signatures, texts, trust)
     return {each.name: each for group in groups for each in group.vectors()}
 
 
@@ -102,6 +114,59 @@ async def test_random_changes(folder, named):
         if each.expected == VALID and each.check in ("receipt", "response") and "timestamp" not in each.name
     ]
     await check_everywhere(folder, list(mutations.at_random(valid, 10_000, seed=1)))
+
+
+def test_pages_of_a_history(folder):
+    """Python checks these responses in its client, so they have no verdict of its verifier."""
+    prover = sealed(written({"n": 0}, {"n": 1}))
+    proof, newest = prover.history("cars", "k"), ("revisions", 0)
+    del proof["document"]["older"], proof["document"]["revision"]["data"]
+    author = {"op": "put", "principal": "tester", "author_proof": {"info": prover.journal.blocks[3]["info"]}}
+    true = {"proof": proof, "revisions": [prover.answer(prover.current("cars", "k")) | author]}
+    empty = {"proof": proof | {"document": {}}, "revisions": []}
+    lies = {"op": "delete", "erased": 3, "principal": "eve", "context": {"reason": "invented"}}
+    cases = [
+        [true],
+        *([changed(true, (*newest, name), value)] for name, value in lies.items()),
+        [true, empty],
+        [{"proof": prover.history("boats", "k"), "revisions": []}, empty],
+    ]
+    inputs = [{"pages": each, **forgeries.TRUST} for each in cases]
+    inputs[-1]["table"] = "boats"
+    verdicts = in_node(folder, [Vector("", None, "pages", each) for each in inputs])
+    assert verdicts == [[VALID, [[1, "tester"]]], *[[REFUSED, None]] * (len(cases) - 1)]
+
+
+def test_statements_that_typescript_cannot_evaluate_are_unsupported(folder):
+    made, rows = forgeries.indexed(), request_of(forgeries.EVERYTHING, rows=True)
+    made.alter("postings", declaration=Declaration((*POSTINGS.fields, Field("OBJECT", "of"))))
+    made.put("postings", {"time": {"account": "2026-01-01T00:00:00Z", "amount": "1.00"}})
+    statements = (
+        "SELECT * FROM postings" + " " * 1_000_000,
+        "SELECT * FROM postings WHERE account = ?",
+        "SELECT * FROM _ql_committed_postings",
+        "SELECT * FROM postings WHERE note = 'a'",
+        "SELECT * FROM postings WHERE account = 1",
+        "SELECT * FROM postings WHERE account > '1'",
+        "SELECT * FROM postings WHERE of = 1",
+        "SELECT * FROM postings ORDER BY account",
+        "SELECT * FROM postings ORDER BY amount",
+        "SELECT * FROM postings ORDER BY account, day DESC",
+        "SELECT * FROM postings LIMIT 0",
+        "SELECT day AS Account FROM postings ORDER BY account",
+        "SELECT day, day FROM postings",
+        "SELECT day, COUNT(*) FROM postings",
+        "SELECT SUM(day) FROM postings",
+        "SELECT postings FROM postings",
+        "SELECT VALUE day FROM postings",
+    )
+    every = forgeries.statement(made.publish(), "SELECT * FROM postings", [], rows)
+    receipts = [every | {"statement": each} for each in statements]
+    receipts += [every | {"receipt": 2}, changed(every, "proof.parts", every["proof"]["parts"] * 2)]
+    vectors = [*map(forgeries.verdict, receipts)]
+    demand = ["invoice", [signatures.ADA.verifier_key()]]
+    vectors.append(forgeries.verdict(json.loads(forgeries.cosigned()), trust.TWO, signers=[demand]))
+    assert in_node(folder, vectors) == [["unsupported", None]] * len(vectors)
 
 
 def test_ml_dsa_and_erasure_lists_are_unsupported(folder):

@@ -47,10 +47,12 @@ class Item(NamedTuple):
 
 
 class Tree:
+    BUCKET_ENTRIES_MAX = 32
+
     def __init__(self, items, path=""):
         self.items, self.path, self.children = items, path, []
         self.sum = sum(each.amount for each in items)
-        if len(items) <= 32:
+        if len(items) <= self.BUCKET_ENTRIES_MAX:
             content = b"\x07" + b"".join(each.amount.to_bytes(32, signed=True) + each.hash for each in items)
         else:
             self.prefix = os.path.commonprefix([items[0].key, items[-1].key])  # noqa: RUF071

@@ -2,8 +2,12 @@
 
 import json
 from typing import NamedTuple
+from unittest.mock import patch
 
 from stele import verify
+from stele.client import verify_query_receipt
+from stele.complete import claimed_rows
+from stele.complete.recomputing import recompute
 from stele.format.canonical import parse
 from stele.format.errors import CanonicalError
 from stele.verify.answer import verify_answer
@@ -57,8 +61,29 @@ def _answer(text, policy):
     return [answer.checkpoint.size, list(answer.signers), answer.replicas, answer.receipt.rows]
 
 
+def _verdict(text, policy, signers=(), size_bytes=0):
+    """Checks a receipt together with the rows of its statement, after padding it to `size_bytes`."""
+    trust, demands = verify.TrustPolicy.parse(policy), [RequiredSigners(*each) for each in signers]
+    with patch.object(claimed_rows, "_in_process", lambda case, _: recompute(case)):
+        verify_query_receipt(text.encode().ljust(size_bytes), trust, signers=demands)
+
+
+def _verifier(policy, origin, ledger_id):
+    return verify.ProofVerifier(verify.TrustPolicy.parse(policy), ledger_id, origin=origin)
+
+
+def _older(first, proof, **trust):
+    verifier = _verifier(**trust)
+    newest = verifier.current(first, "cars", "k")
+    return [each.version for each in verifier.older(proof, newest.table, "k", newest.revision)[1]]
+
+
+def _checkpoint(note, policy, origin):
+    return verify.parse_checkpoint(note, verify.TrustPolicy.parse(policy), origin).size
+
+
 def _response(text, policy, origin, ledger_id, question, is_absence):
-    verifier = verify.ProofVerifier(verify.TrustPolicy.parse(policy), ledger_id, origin=origin)
+    verifier = _verifier(policy, origin, ledger_id)
     moment = Moment(**question["moment"]) if "moment" in question else None
     check = verify.verify_absence if is_absence else verify.verify_document
     return _proven(check(json.loads(text), verifier, **question | {"moment": moment}))
@@ -69,13 +94,17 @@ def _growth(older, newer, path):
     verify.verify_growth(*heads, [bytes.fromhex(each) for each in path])
 
 
-def _succession(policy, exported, notes):
+def _carried_over(policy, exported, notes, since=None):
     start, *lines = exported.encode().splitlines()
     replay = KeyReplay(json.loads(start)["ledger"])
     for line in lines:
         replay.feed(line)
     notes = [json.loads(start)["checkpoint"], *notes, *replay.notes]
-    found = carry_over(verify.TrustPolicy.parse(policy), replay.standings, notes)
+    return carry_over(verify.TrustPolicy.parse(policy), replay.standings, notes, since)
+
+
+def _succession(earlier=None, **inputs):
+    found = _carried_over(**inputs, since=earlier and _carried_over(**earlier))
     return found and [str(found.policy), found.size, found.root.hex()]
 
 
@@ -84,6 +113,10 @@ CHECKS = {
     "policy": lambda text: verify.TrustPolicy.parse(text).cosigners(),
     "receipt": _receipt,
     "answer": _answer,
+    "verdict": _verdict,
+    "checkpoint": _checkpoint,
+    "table": lambda proof, table, **trust: _proven(_verifier(**trust).table(proof, table)),
+    "older": _older,
     "response": _response,
     "range": lambda proof, **_: range_cases.verdict(Case(**proof)),
     "growth": _growth,

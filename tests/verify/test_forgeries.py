@@ -1,0 +1,100 @@
+"""Each forgery is refused by the one check that it breaks."""
+
+import json
+import re
+import runpy
+from base64 import b64decode, b64encode
+from functools import cache
+
+import pytest
+
+from stele.verify import VerificationError, answer_rows, verify_receipt
+from stele.verify.answer import verify_answer
+from stele.verify.errors import InvalidPolicy, InvalidSignature, Malformed, Mismatch
+from stele.verify.note import VerifierKey
+from stele.verify.policy import TrustPolicy
+from stele.verify.receipt import verify_proofs
+from tests.typescript.vectors.forgeries import EVERYTHING, cosigned, forgeries, indexed, statement
+from tests.typescript.vectors.judge import CHECKS
+from tests.typescript.vectors.trust import TWO
+from tests.vectors.test_vectors_receipts import EXAMPLE
+from tests.verify.claims import ALL, encoded
+from tests.verify.range_prover import request_of
+from tests.verify.test_verify_cosignatures import ML_DSA
+
+BEYOND_THE_EXAMPLE = {
+    "a demand on an origin",
+    "a timestamp with another tag",
+    "two keys with one id",
+    "an answer with unsigned digits",
+}
+"""The example takes no demands, ignores timestamps, trusts its policy, and reads a fraction as a float."""
+
+
+@cache
+def cases():
+    return [*forgeries()]
+
+
+def test_each_forgery_fails_its_check():
+    wrong = {}
+    for vector, error, words in cases():
+        try:
+            CHECKS[vector.check](**vector.inputs)
+            wrong[vector.name] = "accepted"
+        except VerificationError as found:
+            if not (isinstance(found, error) and re.search(words, found.args[0])):
+                wrong[vector.name] = repr(found)
+    assert not wrong, json.dumps(wrong, indent=1)
+
+
+def test_the_example_accepts_no_forgery(tmp_path):
+    example, receipt, policy = runpy.run_path(str(EXAMPLE))["main"], tmp_path / "receipt", tmp_path / "policy"
+    accepted = []
+    for (name, _, check, inputs), _, _ in cases():
+        if check in ("receipt", "answer") and name.removeprefix("forged: ") not in BEYOND_THE_EXAMPLE:
+            receipt.write_text(inputs["text"], encoding="utf-8")
+            policy.write_text(inputs["policy"], encoding="utf-8")
+            if example([str(receipt), "--policy", str(policy)]) == 0:
+                accepted.append(name)
+    assert accepted == []
+
+
+def test_verify_receipt_does_not_pass_rows_that_it_has_not_checked():
+    lie = statement(indexed(), "SELECT COUNT(*) AS n FROM postings", [{"n": 99}], request_of(EVERYTHING))
+    assert verify_proofs(encoded(lie), ALL).ranges
+    for text in (encoded(lie), cosigned().encode()):
+        with pytest.raises(Malformed, match="verify_query_receipt"):
+            verify_receipt(text, ALL)
+
+
+def test_the_parts_of_a_statement_share_one_checkpoint():
+    made = indexed()
+    earlier = statement(made, "", [], request_of(EVERYTHING))
+    later = statement(made.seal(), "", [], request_of(EVERYTHING), request_of(EVERYTHING))
+    assert len(verify_proofs(encoded(later), ALL).ranges) == 2
+    later["proof"]["parts"][1:] = earlier["proof"]["parts"]
+    with pytest.raises(Mismatch, match="different checkpoints"):
+        verify_proofs(encoded(later), ALL)
+
+
+def test_the_size_of_an_answer_is_limited(monkeypatch):
+    text, policy = cosigned().encode(), TrustPolicy.parse(TWO)
+    monkeypatch.setattr(answer_rows, "ANSWER_RECEIPT_SIZE_BYTES_MAX", len(text))
+    verify_answer(text, policy)
+    with pytest.raises(Malformed, match="bytes of a receipt"):
+        verify_answer(text + b" ", policy)
+
+
+def test_a_policy_has_no_lone_surrogate():
+    with pytest.raises(InvalidPolicy, match="UTF-8"):
+        TrustPolicy.parse(f"# \ud800\n{TWO}")
+
+
+@pytest.mark.parametrize("size", ["07", "x", str(2**64)])
+def test_an_ml_dsa_cosignature_covers_one_spelling_of_the_size(size):
+    key, root = VerifierKey.parse(ML_DSA.verifier_key()), b64encode(bytes(32)).decode()
+    signature = b64decode(ML_DSA.cosign("log", 7, bytes(32), 1).split()[-1])[4:]
+    assert key.verify(f"log\n7\n{root}\n", signature) == 1
+    with pytest.raises(InvalidSignature, match="only checkpoints"):
+        key.verify(f"log\n{size}\n{root}\n", signature)
