@@ -220,7 +220,7 @@ def _recorded_joining(store: Store) -> tuple[str, ...]:
 
 def joiners(config: Config, store: Store) -> list[Member]:
     """The peers that the newest recovery expects as voters. They may have joined already."""
-    newest = next(reversed(_records(store)), {})
+    newest: dict[str, Any] = next(reversed(_records(store)), {})
     return [_member(peer) for peer in config.other_peers if peer.id in newest.get("joining", ())]
 
 

@@ -38,7 +38,7 @@ NOT_ONLY_PATHS = {
     # These take a text, or a file to read.
     *("data", "hold", "id", "recipient", "statement"),
     # Only their help mentions a file.
-    *("date_format", "delimiter", "encoding", "key", "listen", "name", "uri", "verifier_key"),
+    *("date_format", "delimiter", "encoding", "key", "listen", "name", "survivor", "uri", "verifier_key"),
 }
 
 
