@@ -75,7 +75,7 @@ def _timestamps():
 
 
 def _state_proofs():
-    """The root of the state map is divided once, and has a child without rows."""
+    # The root is divided once, and has a child without rows.
     journal = written()
     unused = place_of(LEDGER.hex(), "$tables@0", "cars")[0] >> 6 ^ 1
     keys = [key for key in map(str, range(30)) if place_of(LEDGER.hex(), CARS, key)[0] >> 6 != unused][:13]
@@ -89,6 +89,14 @@ def _state_proofs():
         changed(true, "proof.document.state.empty", REMOVED), "proof.document.state.siblings", zeros
     )
     yield receipt("state proof that shows an empty sibling", REFUSED, forged)
+
+    # The root is one bucket, and all its rows begin with the same bit.
+    bit = place_of(LEDGER.hex(), "$tables@0", "cars")[0] >> 7
+    key = next(key for key in keys if place_of(LEDGER.hex(), CARS, key)[0] >> 7 == bit)
+    journal = written()
+    journal.append([Write(CARS, key, {})])
+    forged = changed(claim(sealed(journal), "current", key), "proof.document.state.bucket_depth", 1)
+    yield receipt("state proof of an odd depth", REFUSED, forged)
 
 
 def _policies():
