@@ -91,10 +91,10 @@ def test_a_policy_has_no_lone_surrogate():
         TrustPolicy.parse(f"# \ud800\n{TWO}")
 
 
-@pytest.mark.parametrize("size", ["07", "x", str(2**64)])
-def test_an_ml_dsa_cosignature_covers_one_spelling_of_the_size(size):
+@pytest.mark.parametrize(("origin", "size"), [("log", "07"), ("log", 2**64), ("o" * 256, 7)])
+def test_an_ml_dsa_cosignature_covers_only_a_checkpoint(origin, size):
     key, root = VerifierKey.parse(ML_DSA.verifier_key()), b64encode(bytes(32)).decode()
     signature = b64decode(ML_DSA.cosign("log", 7, bytes(32), 1).split()[-1])[4:]
     assert key.verify(f"log\n7\n{root}\n", signature) == 1
     with pytest.raises(InvalidSignature, match="only checkpoints"):
-        key.verify(f"log\n{size}\n{root}\n", signature)
+        key.verify(f"{origin}\n{size}\n{root}\n", signature)
