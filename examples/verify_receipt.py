@@ -77,8 +77,18 @@ def exact_integer(text: str) -> int | float:
     return float(text)
 
 
+def exact_fraction(text: str) -> float:
+    require(Decimal(repr(float(text))) == Decimal(text), "a 64-bit float would round a number")
+    return float(text)
+
+
 def parse_json(content: bytes) -> Any:
-    value = json.loads(content.decode(), object_pairs_hook=unique_members, parse_int=exact_integer)
+    value = json.loads(
+        content.decode(),
+        object_pairs_hook=unique_members,
+        parse_int=exact_integer,
+        parse_float=exact_fraction,
+    )
     # This refuses lone surrogates and infinite numbers, also in members that are not hashed.
     canonical(value)
     return value
@@ -292,6 +302,8 @@ def parse_policy(text: str) -> Policy:
     require(all_differ(["none", *grouped]), "a group lists `none`, or a name is listed twice")
     require(all_differ([key.public for key in policy.logs]), "two logs have the same key")
     require(all_differ([key.public for key in policy.witnesses.values()]), "two witnesses have the same key")
+    keys = [*policy.logs, *policy.witnesses.values()]
+    require(all_differ([(key.name, key.id) for key in keys]), "two keys have the same name and id")
     require(policy.quorum, "there is no quorum")
     return policy
 

@@ -22,13 +22,8 @@ from tests.verify.claims import ALL, encoded
 from tests.verify.range_prover import request_of
 from tests.verify.test_verify_cosignatures import ML_DSA
 
-BEYOND_THE_EXAMPLE = {
-    "a demand on an origin",
-    "a timestamp with another tag",
-    "two keys with one id",
-    "an answer with unsigned digits",
-}
-"""The example takes no demands, ignores timestamps, trusts its policy, and reads a fraction as a float."""
+BEYOND_THE_EXAMPLE = {"a demand on an origin", "a timestamp with another tag"}
+"""The example takes no demands, and ignores timestamps."""
 
 
 @cache
