@@ -994,7 +994,7 @@ def main(arguments: list[str]) -> int:
     except InvalidError as error:
         print(f"not valid: {error}", file=sys.stderr)
         return 6
-    except (ValueError, TypeError, KeyError) as error:
+    except (ValueError, TypeError, KeyError, ArithmeticError) as error:
         print(f"not valid: the receipt is malformed: {type(error).__name__}: {error}", file=sys.stderr)
         return 6
     print("valid", *report, sep="\n")
