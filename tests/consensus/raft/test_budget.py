@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
 from consensus import limits
+from consensus.config import CatchUp
 from consensus.raft.budget import Budget
 from tests.consensus.cores import TIMING, Bench, Clock, appends_to, propose
 
@@ -88,3 +90,26 @@ def test_entries_that_are_in_memory_go_at_the_pace_too_until_little_is_missing(t
     propose(bench, 3, bytes(MIB))  # A member that is not behind gets everything at once.
     sent = appends_to(bench, "n1")
     assert sum(len(each) for message in sent for each in message.entries) > 3 * MIB
+
+
+def test_a_new_budget_allows_a_tenth_of_a_second_at_once():
+    budget = Budget(1_000, Clock())
+    budget.spend(99)
+    assert budget.open()
+    budget.spend(1)
+    assert not budget.open()
+
+
+def test_followers_share_the_rate_for_entries_that_are_read_from_disk(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "LOG_CACHE_ENTRIES_MAX", 1)
+    monkeypatch.setattr(limits, "BATCH_ENTRIES_MAX", 1)
+    bench = Bench(tmp_path, 5, catch_up=CatchUp(rate_bytes_s=10_000))
+    bench.elect()
+    held = bench.state.log.last_index
+    propose(bench, 40, bytes(1_000))
+    bench.ready()
+    for peer_id in ("n3", "n4"):
+        bench.acknowledge(peer_id, held)
+    sent = Counter(target for target, each in bench.wait(1.0) if each.entries and target in ("n3", "n4"))
+    assert 4 <= sent["n3"] <= 6
+    assert 4 <= sent["n4"] <= 6

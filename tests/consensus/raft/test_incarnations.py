@@ -217,3 +217,10 @@ def test_a_founder_that_has_heard_of_its_cluster_founds_no_other(tmp_path: Path)
     bench.core.peer_identified("n7", bytes(16))
     granted = bench.answer_to("n7", RequestVote(term + 3, 41, 2, False))
     assert granted == VoteResponse(term + 3, True)
+
+
+@pytest.mark.parametrize(("last_index", "granted"), [(39, False), (40, True)])
+def test_a_candidate_needs_the_log_up_to_the_reported_membership(tmp_path, last_index, granted):
+    bench = Bench(tmp_path)
+    bench.core.receive("n1", Contacts(40, members(3)))
+    assert bench.answer_to("n2", RequestVote(3, last_index, 2, False)) == VoteResponse(3, granted)

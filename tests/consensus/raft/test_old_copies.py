@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import msgspec
+import pytest
 
-from consensus.membership import Membership
+from consensus.membership import Location, Membership
 from consensus.raft.messages import AppendResponse, VoteResponse
 from tests.consensus.cores import TIMING, Bench, Outcome, append, members
 from tests.consensus.raft.test_incarnations import with_known_disks
@@ -108,3 +109,29 @@ def test_a_leader_that_has_lost_its_vote_gets_it_back(tmp_path: Path) -> None:
     assert (bench.state.membership, bench.state.membership_committed) == (before, False)
     commit(bench, "n1", "n2")
     assert (bench.state.membership, bench.state.membership_committed) == (before, True)
+
+
+@pytest.mark.parametrize("has_other_entry", [False, True])
+def test_a_short_log_and_another_entry_each_prove_a_loss(tmp_path, has_other_entry):
+    bench = with_known_disks(tmp_path)
+    state, held = bench.state, bench.match_index("n1")
+    bench.core.propose(b"x", Outcome())
+    bench.core.reads.add(Outcome())
+    bench.ready()
+    refusal = (held, held, state.term + 1) if has_other_entry else (held + 1, held, 0)
+    bench.core.receive("n1", AppendResponse(state.term, False, *refusal, state.read_round))
+    assert bench.core.status().members[1].forgotten
+
+
+def test_a_vote_that_cannot_be_taken_yet_holds_up_no_other_change(tmp_path):
+    bench = with_known_disks(tmp_path)
+    state = bench.state
+    bench.core.peer_disconnected("n2")
+    bench.core.reads.add(Outcome())
+    bench.ready()
+    denied = AppendResponse(state.term, False, state.log.last_index, HELD + 1, 0, state.read_round)
+    bench.core.receive("n1", denied)
+    bench.core.located("n1", Location("moved", 7501))
+    bench.ready()
+    assert bench.core.status().members[1].forgotten
+    assert (state.membership["n1"].voter, state.membership["n1"].host) == (True, "moved")

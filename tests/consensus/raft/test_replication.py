@@ -244,3 +244,23 @@ def test_while_entries_tell_of_commits_no_other_messages_do(tmp_path: Path) -> N
     assert told <= 2  # One before the first entry that tells, and a heartbeat.
     [message] = appends_to(bench, "n1", limits.COMMIT_NOTICE_INTERVAL_S)
     assert (message.commit_index, message.entries) == (bench.state.log.last_index, ())
+
+
+def test_a_late_refusal_of_an_acknowledged_entry_repeats_no_entries(tmp_path):
+    bench = replicating(tmp_path)
+    held = bench.match_index("n1")
+    propose(bench, 3)
+    assert any(each.entries for each in appends_to(bench, "n1"))
+    bench.core.receive("n1", AppendResponse(bench.state.term, False, held, held, 0, 0))
+    assert not any(each.entries for each in appends_to(bench, "n1"))
+    assert bench.core.replication.caught_up("n1")
+
+
+def test_the_window_closes_when_exactly_its_size_is_in_flight(tmp_path, monkeypatch):
+    bench = replicating(tmp_path)
+    monkeypatch.setattr(limits, "IN_FLIGHT_SIZE_BYTES_MAX", len(entries(1, 1)[0]))
+    for expected in (1, 0):
+        propose(bench)
+        assert sum(len(each.entries) for each in appends_to(bench, "n1")) == expected
+    bench.acknowledge("n1", bench.state.log.last_index - 1)
+    assert sum(len(each.entries) for each in appends_to(bench, "n1")) == 1

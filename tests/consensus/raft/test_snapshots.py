@@ -414,3 +414,22 @@ def test_a_budget_is_a_rate() -> None:
             budget.spend(70)
             spent += 70
     assert 10_000 <= spent <= 10_000 + 200
+
+
+def test_an_offset_beyond_the_snapshot_is_refused_only_in_the_leaders_term(leader):
+    leader.refuse()
+    term, digest = leader.state.term, sha256(CONTENT).digest()
+    leader.core.receive("n2", SnapshotResponse(term, digest, True, len(CONTENT)))
+    with pytest.raises(MalformedMessage):
+        leader.core.receive("n2", SnapshotResponse(term, digest, True, len(CONTENT) + 1))
+    leader.core.receive("n2", SnapshotResponse(term + 1, digest, True, len(CONTENT) + 1))
+    assert (leader.state.term, leader.state.leads) == (term + 1, False)
+
+
+def test_the_status_has_no_total_until_the_snapshot_is_taken(leader):
+    leader.source.ready = False
+    leader.refuse()
+    assert leader.core.status().members[2].snapshot_progress == (0, 0, 0)
+    leader.source.ready = True
+    leader.refuse()
+    assert leader.core.status().members[2].snapshot_progress == (0, 0, len(CONTENT))

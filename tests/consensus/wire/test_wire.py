@@ -21,20 +21,25 @@ from consensus import limits, membership
 from consensus.errors import MalformedMessage, NotLeader, OutcomeUnknown
 from consensus.membership import Member, Membership
 from consensus.raft.messages import (
+    REVISION,
     Append,
     AppendResponse,
     Contacts,
+    Installing,
+    InstallSnapshot,
     Message,
     Notice,
     PreVote,
     PreVoteResponse,
     RequestVote,
+    SnapshotResponse,
     TimeoutNow,
     VoteResponse,
     decode_frame,
     encode,
     encode_for,
 )
+from consensus.raft.snapshot import Snapshot
 from consensus.wire import handshake
 from consensus.wire.framing import FrameReader, frame
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, Hello, Welcome
@@ -321,6 +326,31 @@ def test_every_new_field_of_a_message_has_a_version() -> None:
     }, "leave the new field out for older versions in `encode_for`, then count it here"
 
 
+@pytest.mark.parametrize(
+    "message",
+    [
+        RequestVote(1, 2, 3, False),
+        VoteResponse(1, True),
+        Append(1, 2, 3, (), 4, 5, 6),
+        AppendResponse(1, True, 2, 3, 4, 5),
+        PreVote(1, 2, 3),
+        PreVoteResponse(1, 2, True),
+        TimeoutNow(1),
+        Contacts(1, Membership()),
+        InstallSnapshot(1, Snapshot(bytes(32), 2, 3, 1, b""), 0, 0, b""),
+        SnapshotResponse(1, bytes(32), True, 2),
+        Installing(1),
+        Notice(b""),
+    ],
+    ids=lambda each: type(each).__name__,
+)
+def test_an_unknown_field_is_refused(message):
+    fields = msgspec.msgpack.decode(encode(message))
+    assert decode_frame(encode(fields)) == message
+    with pytest.raises(MalformedMessage):
+        decode_frame(encode([*fields, 0]))
+
+
 def test_revision_0_gets_no_fields_that_it_refuses() -> None:
     append = Append(1, 2, 3, (), 4, 5, 6, fingerprint=(2, 7), pinned_index=8)
     answer = AppendResponse(1, True, 5, 0, 0, 2, 7, declines=True, has_backlog=True)
@@ -328,6 +358,7 @@ def test_revision_0_gets_no_fields_that_it_refuses() -> None:
     assert msgspec.msgpack.decode(encode_for(14, answer, 0)) == [13, 1, True, 5, 0, 0, 2, 7, True]
     for message in append, answer:
         assert decode_frame(encode_for(14, message, 1)) == message
+        assert decode_frame(encode_for(14, message, REVISION + 1)) == message
 
 
 def test_version_3_gets_no_fields_that_it_refuses() -> None:
