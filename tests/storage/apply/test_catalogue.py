@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import astuple
 
 from storage import limits
-from storage.commands import DropLedger, Import, SetLedger, UndropTable
+from storage.commands import DropLedger, Import, SetLedger, UndropTable, UndropWithIndexes
 from storage.errors import TableDropped
 from storage.outcomes import Committed
 from tests.storage.driver import LEDGER, Driver, committed, refused
@@ -64,3 +65,20 @@ def test_a_ledger_has_a_limited_number_of_tables(driver: Driver, monkeypatch: py
     monkeypatch.setattr(limits, "TABLES_PER_LEDGER_MAX", 2)
     (outcome,) = copy.apply(Import(LEDGER, tuple(blocks)))
     assert "t1" in refused(outcome).detail
+
+
+def test_a_refusal_names_the_unknown_table(driver):
+    for command, name in [(driver.drop_table("boats"), "boats"), (undrop(driver, "boats@7"), "boats@7")]:
+        outcome = refused(driver.one(command))
+        assert outcome.reason == "table-unknown"
+        assert name in outcome.detail
+
+
+def test_a_unique_index_comes_back_with_its_table(driver):
+    table_id = driver.store.view(LEDGER).table("cars").id
+    driver.apply(driver.transact(driver.put("cars", "a", {"n": 1})), driver.drop_table("cars"))
+    index = driver.create_index("cars", "by_n", "n", unique=True)
+    committed(driver.one(UndropWithIndexes(*astuple(undrop(driver, table_id)), indexes=(index,))))
+    assert (
+        refused(driver.one(driver.transact(driver.put("cars", "b", {"n": 1})))).reason == "unique-violation"
+    )

@@ -21,11 +21,13 @@ from stele.format.limits import (
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule, Approvals, Guarded, Signature, Signed
 from stele.rules.erasure import DAY_US
+from stele.rules.holds import replaced_id
 from stele.rules.table import IndexDefinition, Retention, TableEntry
 from storage import limits
 from storage.check import fsck
 from storage.commands import (
     Command,
+    ConcealHold,
     CorrectTime,
     DropLedger,
     Erase,
@@ -414,3 +416,12 @@ def place(
 ) -> Outcome:
     stamps = driver.random_bytes(16), driver.tick(), by, driver.random_bytes(32)
     return driver.one(PlaceHold(LEDGER, "cars", key, prefix, reason, keys, min(len(keys), 1), *stamps))
+
+
+def test_concealing_a_hold_keeps_its_protection_and_the_other_holds(driver):
+    concealed_id, other_id = hold(driver, "a"), hold(driver, "b")
+    stamps = driver.random_bytes(16), driver.tick(), "tester", driver.random_bytes(32)
+    committed(driver.one(ConcealHold(LEDGER, "cars", concealed_id, *stamps, terms_salt=bytes(32))))
+    other, copy = driver.store.machine.ledgers[LEDGER].tables["cars"].entry.holds
+    assert (other.id, replaced_id(copy)) == (other_id, concealed_id)
+    assert refused(erase(driver)).reason == "held"

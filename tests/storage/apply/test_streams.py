@@ -7,7 +7,8 @@ import random
 import msgspec
 import pytest
 
-from storage import rows
+from storage import keys, rows
+from storage.apply.transition import Transition
 from storage.check import fsck
 from storage.commands import Load, RequireVersion, SetLedger, StreamPart, Transact
 from storage.outcomes import Committed, Missing, Refused
@@ -162,3 +163,13 @@ def test_no_smaller_part_follows_one_that_exceeded_the_quota(driver: Driver) -> 
     stream = Stream(driver)
     outcomes = driver.apply(stream.part(1, "a"), stream.part(2, "b" * 5_000), stream.part(3, "c"))
     assert [refused(each).reason for each in outcomes[1:]] == ["quota-exceeded", "stream-gap"]
+
+
+def test_one_row_records_each_run_of_lines_around_a_duplicate(driver):
+    committed(driver.one(Stream(driver).part(3, "c")))
+    seq = committed(driver.one(Stream(driver).part(1, *"abcde"))).seq
+    state = driver.store.machine.ledgers[LEDGER]
+    runs = Transition(driver.store.engine, 0).line_runs(state, keys.request_hash("load"), 1, 6)
+    assert sorted(runs) == [(1, 2, seq, 0), (3, 1, seq - 1, 0), (4, 2, seq, 2)]
+    again = committed(driver.one(Stream(driver).part(1, *"abcde")))
+    assert (again.duplicates, again.versions) == ((0, 1, 2, 3, 4), ())

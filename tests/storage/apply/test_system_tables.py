@@ -3,10 +3,11 @@
 import pytest
 from msgspec.structs import astuple, replace
 
+from stele.format.attachment import FileKeys, owner_part
 from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
-from storage.commands import CreateSystemTable, Load, Operation, SetRetention, Transact
+from storage.commands import CreateSystemTable, Erase, Load, Operation, SetRetention, Transact
 from storage.outcomes import Committed
-from tests.storage.driver import LEDGER, Driver, committed
+from tests.storage.driver import LEDGER, Driver, committed, refused
 
 
 @pytest.fixture
@@ -51,3 +52,18 @@ def test_only_contexts_take_a_retention_and_neither_is_dropped_or_indexed(driver
     for table in (CONTEXTS_TABLE, ATTACHMENTS_TABLE):
         assert driver.one(driver.drop_table(table)).reason == "rule-refused"
         assert driver.one(driver.create_index(table, "by_n", "n")).reason == "rule-refused"
+
+
+def test_a_chunk_of_an_unfinished_upload_is_erased_only_after_the_record(driver):
+    file = FileKeys(owner_part(1, "a"), "0" * 32)
+    committed(
+        write(driver, system=(put(ATTACHMENTS_TABLE, file.record), put(ATTACHMENTS_TABLE, file.chunk(0))))
+    )
+
+    def erase(key):
+        stamps = driver.random_bytes(16), driver.tick(), "tester"
+        return driver.one(Erase(LEDGER, ATTACHMENTS_TABLE, key, None, "aborted", *stamps))
+
+    assert refused(erase(file.chunk(0))).reason == "retained"
+    committed(erase(file.record))
+    committed(erase(file.chunk(0)))

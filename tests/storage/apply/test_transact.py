@@ -7,11 +7,20 @@ import random
 from pathlib import Path
 
 import pytest
+from msgspec.structs import astuple, replace
 
 from stele.format.block import commitment, leaf_bytes, parse_header
 from stele.format.merkle import leaf_hash, root_of_leaves
 from storage import keys, limits
-from storage.commands import Condition, DropLedger, SetLedger, encode_command, encode_group, join_group
+from storage.commands import (
+    Condition,
+    DropLedger,
+    SetLedger,
+    Updating,
+    encode_command,
+    encode_group,
+    join_group,
+)
 from storage.errors import InvariantBroken, TableDropped, TableUnknown
 from storage.outcomes import LedgerChanged, Outcome
 from storage.store import Store
@@ -227,3 +236,46 @@ def test_a_joined_group_is_an_encoded_group(driver: Driver) -> None:
     outcomes = driver.store.machine.apply(driver.store.machine.applied_index + 1, joined)
     assert [committed(outcome).versions for outcome in outcomes] == [(0,)] * 20
     assert encode_group(commands, driver.now) == joined
+
+
+@pytest.mark.parametrize("table", ["cars", "boats"])
+def test_a_version_condition_needs_an_active_table(driver, table):
+    driver.apply(driver.transact(driver.put("cars", "a", {})), driver.drop_table("cars"))
+    condition = Condition(table, "a", None, 0, "version")
+    outcome = driver.one(driver.transact(driver.put("people", "b", {}), conditions=[condition]))
+    assert refused(outcome).reason == ("table-dropped" if table == "cars" else "table-unknown")
+
+
+def test_a_transaction_does_not_write_to_the_successor_of_its_table(driver):
+    first_id = driver.store.view(LEDGER).table("cars").id
+    driver.apply(driver.drop_table("cars"), driver.create_table("cars"))
+    outcome = refused(
+        driver.one(replace(driver.transact(driver.put("cars", "a", {})), table_ids=(first_id,)))
+    )
+    assert (outcome.reason, outcome.detail) == ("table-dropped", str(TableDropped("cars", replaced=True)))
+
+
+@pytest.mark.parametrize(("spare_bytes", "is_committed"), [(0, True), (-1, False)])
+def test_updates_may_read_exactly_their_limit(driver, monkeypatch, spare_bytes, is_committed):
+    put = driver.put("cars", "a", {"n": 1})
+    committed(driver.one(driver.transact(put)))
+    monkeypatch.setattr(limits, "UPDATED_SIZE_BYTES_MAX", 2 * len(put.payload) + spare_bytes)
+    update = replace(put, op="update", payload=b'{"add":[[["n"],1]]}')
+    outcome = driver.one(Updating(*astuple(driver.transact(update, update))))
+    if is_committed:
+        assert committed(outcome).documents == (b'{"n":2}', b'{"n":3}')
+    else:
+        assert refused(outcome).reason == "rule-refused"
+
+
+def test_a_change_of_a_missing_or_replaced_ledger_is_predicted_to_fail(driver):
+    machine = driver.store.machine
+    own_id = machine.ledgers[LEDGER].row.id
+    for name, ledger_id, expected in [
+        (LEDGER, own_id, True),
+        (LEDGER, bytes(16), False),
+        ("other", b"", False),
+    ]:
+        command = SetLedger(name, False, ledger_id)
+        assert machine.accepts(command, driver.now) == expected
+        assert isinstance(driver.one(command), LedgerChanged) == expected

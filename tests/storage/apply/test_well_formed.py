@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
+from storage import limits
 from storage.commands import (
     ChangeApprovals,
     CloseTime,
@@ -19,6 +20,7 @@ from storage.commands import (
     SetLedger,
     StreamPart,
     Transact,
+    Updating,
 )
 from storage.errors import InvariantBroken
 from storage.outcomes import LedgerChanged
@@ -54,6 +56,9 @@ FORGED: dict[str, Callable[[Driver], Command]] = {
     "signed lines outside a load": lambda d: replace(
         d.transact(d.put("cars", "a", {})), signed=(None,), stream=StreamPart(0, b""), idempotency_key="k"
     ),
+    "updates in a stream": lambda d: Updating(
+        LEDGER, bytes(16), d.tick(), "x", (d.put("cars", "a", {}),), idempotency_key="k", stream=StreamPart(0)
+    ),
     "ledger named like an origin": lambda d: ledger(d, f"{LEDGER}.{own_id(d).hex()}", bytes(16)),
     "ledger with a used id": lambda d: ledger(d, "other", own_id(d)),
     "deletion of the cluster's ledger": lambda d: DropLedger("$system"),
@@ -85,3 +90,8 @@ def test_an_entry_at_the_end_of_time_is_not_applied(driver: Driver) -> None:
         driver.one(command)
     driver.now = now
     assert committed(driver.one(command)).at < now + 10**9
+
+
+def test_the_time_may_be_closed_exactly_up_to_its_limit(driver):
+    assert refused(driver.one(CloseTime(LEDGER, limits.IMPORTED_TIME_US_MAX + 1))).reason == "malformed"
+    assert isinstance(driver.one(CloseTime(LEDGER, limits.IMPORTED_TIME_US_MAX)), LedgerChanged)

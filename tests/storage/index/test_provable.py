@@ -296,3 +296,19 @@ def test_older_revisions_keep_their_entries_under_a_lower_precision(books):
     report = FsckReport()
     check_trees(books.disk, report, no_progress, LEDGER, books.state.row, [*books.state.tables.values()])
     assert report.findings == []
+
+
+def test_a_root_is_deleted_in_the_entry_that_wrote_it():
+    books = Books()
+    outcomes = books.apply(
+        books.provable(), books.post("k"), books.seal(), books.drop_index("p"), books.seal()
+    )
+    assert all(isinstance(each, Committed) for each in outcomes)
+    assert books.roots() == {}
+
+
+def test_a_failed_build_records_the_block_after_which_an_import_may_retry():
+    books = Books()
+    _, created = books.apply(books.post("bad", amount=None), books.provable())
+    progress = books.state.tables[TABLE].indexes["p"].progress
+    assert (progress.state, progress.ready_seq) == ("failed", created.seq)
