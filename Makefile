@@ -34,6 +34,8 @@ CHAOS ?= --minutes 3
 BENCH ?=
 # What `make soak` passes on, for example SOAK="--documents 5000 --minutes 3".
 SOAK ?=
+# What `make mutants` passes on, for example MUTANTS="--area raft --seed 1 --count 25".
+MUTANTS ?=
 
 # Tests and runs start hundreds of Python processes. Without stored bytecode, each would compile all modules again.
 unexport PYTHONDONTWRITEBYTECODE
@@ -41,7 +43,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 CHECKS := check-lint check-types check-types-macos check-types-windows check-imports check-typescript-if-possible
 .PHONY: help setup run test-quick test test-system test-faults test-extended test-slow test-repeat
-.PHONY: programs simulate chaos soak
+.PHONY: programs mutants simulate chaos soak
 .PHONY: check $(CHECKS) check-typescript docs format bench lock clean
 
 help:  ## show this list
@@ -106,6 +108,14 @@ test-slow: $(STAMP)  ## run the slow tests, in several hours: crashes, fuzzing, 
 
 test-repeat: $(STAMP)  ## run the tests that your change has touched ten times, beside busy processors
 	PYTEST_DEBUG_TEMPROOT=$(IN_MEMORY_FOR_PROGRAMS) $(BIN)/python -m tests.repeat --base $(BASE) $(REPEAT)
+
+# In a folder of its own, because nothing else needs these packages.
+$(VENV)/mutants: tests/mutants.lock $(STAMP)
+	@rm -rf $@
+	@$(INSTALL) --require-hashes --target $@ -r tests/mutants.lock
+
+mutants: $(VENV)/mutants  ## plant 300 seeded faults in a copy of the code, and print those that the tests miss
+	TMPDIR=$(IN_MEMORY_FOR_PROGRAMS) PYTHONPATH=$(abspath $<) $(BIN)/python -m tests.mutants $(MUTANTS)
 
 simulate: $(STAMP)  ## play whole clusters under faults, a seed a history
 	$(BIN)/python -m chaos simulate --seeds $(SEEDS) --jobs $(CORES)
@@ -173,6 +183,7 @@ lock: $(STAMP)  ## write the lock files anew from the two pyproject.toml files
 	$(COMPILE) --constraint requirements.lock --group image -o deploy/container/requirements.lock
 	$(COMPILE) --constraint requirements.lock --group sinks -o deploy/container/sinks.lock
 	$(subst pyproject.toml,tests/local/hosts.in,$(COMPILE)) --constraint requirements.lock -o tests/local/hosts.lock
+	$(subst pyproject.toml,tests/mutants.in,$(COMPILE)) --no-deps -o tests/mutants.lock
 
 clean:  ## remove what make and the tools made, data included
 	rm -rf $(VENV) var build dist sdk/build sdk/dist *.egg-info sdk/*.egg-info
