@@ -18,7 +18,7 @@ from stele.encryption import Identities, IdentityNeeded
 from stele.format.times import format_time
 from storage import keys
 from storage.check.findings import Progress
-from storage.check.fsck_records import is_line_of, states_root
+from storage.check.fsck.records import is_line_of, states_root
 from storage.commands import decode_group
 from storage.journal.checkpoints import Cosignature
 from storage.learned import save_learned

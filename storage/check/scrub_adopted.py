@@ -18,7 +18,7 @@ from stele.format.index_keys import scalars_size_bytes
 from stele.format.index_tree import Bucket, Inner, Node, Summary, node_of, opened
 from stele.format.limits import TREE_BUCKET_ENTRIES_MAX
 from storage import keys, rows
-from storage.check.fsck_trees import DAMAGE, TreeEntries
+from storage.check.fsck.trees import DAMAGE, TreeEntries
 from storage.check.scrub_trees import is_intact_bucket
 from storage.database.disk import Disk
 from storage.errors import InvariantBroken

@@ -9,7 +9,7 @@ import msgspec
 from stele.format.index_tree import Bucket, Inner, TreeDamaged, node_of, root_of
 from stele.rules.provable import RootDocument
 from storage import keys
-from storage.check.fsck_trees import root_document
+from storage.check.fsck.trees import root_document
 from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.provable import HEAD, NODES, decode_head, node_key

@@ -15,8 +15,8 @@ from stele.format.names import make_table_id, table_number
 from stele.format.tiles import TILE_WIDTH
 from storage import keys, rows
 from storage.check.findings import Progress
-from storage.check.fsck_journal import CheckedJournal
-from storage.check.fsck_revisions import COUNTS_IN_MEMORY_MAX
+from storage.check.fsck.journal import CheckedJournal
+from storage.check.fsck.revisions import COUNTS_IN_MEMORY_MAX
 from storage.database.engine import Engine
 from storage.erasure.erased_counts import ErasedTally
 from storage.erasure.erased_ranges import stem_of, under

@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from storage import keys, rows
 from storage.check.findings import Progress
 from storage.check.fsck import ranges_without
-from storage.check.fsck_journal import CheckedJournal
-from storage.check.fsck_records import check_first_answer
+from storage.check.fsck.journal import CheckedJournal
+from storage.check.fsck.records import check_first_answer
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import Range, under
 from storage.errors import RulesViolated

@@ -12,7 +12,7 @@ import msgspec
 from storage import keys, rows
 from storage.apply.recovery import load_journals, load_ledgers, load_without_maps, save_trees
 from storage.check.findings import Progress
-from storage.check.fsck_journal import CheckedJournal
+from storage.check.fsck.journal import CheckedJournal
 from storage.database.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
 from storage.journal.tree import JournalTree

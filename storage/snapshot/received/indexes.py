@@ -13,8 +13,8 @@ from stele.rules.index_layout import is_rekeyed
 from storage import keys, rows
 from storage.apply.index_writes import entries_of
 from storage.check.findings import Progress
-from storage.check.fsck_indexes import indexed_tables
-from storage.check.fsck_trees import KnownNodes, TreeEntries, check_trees
+from storage.check.fsck.indexes import indexed_tables
+from storage.check.fsck.trees import KnownNodes, TreeEntries, check_trees
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import stem_of
 from storage.index.definition import Index, encode_progress

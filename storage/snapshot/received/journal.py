@@ -15,11 +15,11 @@ from stele.format.merkle import leaf_hash
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.check.fsck import check_ledger, check_store
-from storage.check.fsck_indexes import check_indexes
-from storage.check.fsck_journal import CheckedJournal, JournalCheck
-from storage.check.fsck_records import check_sent_records
-from storage.check.fsck_scratch import ScratchRows, scratch_rows
-from storage.check.fsck_state import ReplayedMap
+from storage.check.fsck.indexes import check_indexes
+from storage.check.fsck.journal import CheckedJournal, JournalCheck
+from storage.check.fsck.records import check_sent_records
+from storage.check.fsck.scratch import ScratchRows, scratch_rows
+from storage.check.fsck.state import ReplayedMap
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under
 from storage.journal.blocks import decode_leaf

@@ -12,7 +12,7 @@ from stele.format.block import Header, parse_header
 from storage import keys, rows
 from storage.apply.revision_checks import INVALID, check_references, check_revision, checked_leaf
 from storage.check.findings import Progress
-from storage.check.fsck_journal import PROGRESS_EVERY_BLOCKS
+from storage.check.fsck.journal import PROGRESS_EVERY_BLOCKS
 from storage.commands import ImportedRevision
 from storage.database.engine import Engine
 from storage.errors import RulesViolated

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from storage.check.findings import FsckReport
-from storage.check.fsck_trees import DAMAGE
+from storage.check.fsck.trees import DAMAGE
 from storage.database import directory
 from storage.database.disk import differences
 from storage.database.engine import Engine

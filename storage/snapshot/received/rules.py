@@ -33,8 +33,8 @@ from storage.apply.system_facts import StoredFacts
 from storage.apply.transition import Transition
 from storage.attachments import files_table
 from storage.check.findings import Progress
-from storage.check.fsck_journal import CheckedJournal, check_genesis
-from storage.check.fsck_settings import (
+from storage.check.fsck.journal import CheckedJournal, check_genesis
+from storage.check.fsck.settings import (
     catalogue_entries,
     check_keep_days,
     check_replay,

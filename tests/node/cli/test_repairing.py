@@ -6,7 +6,7 @@ import pytest
 
 from node.cli import repairing
 from storage import keys
-from storage.check import fsck_journal
+from storage.check.fsck import journal as fsck_journal
 from storage.database.engine import Engine
 from tests.storage.driver import Driver, committed
 

@@ -13,7 +13,7 @@ from node.upkeep.scrubbing import Scrubbing
 from stele.format.index_tree import node_of
 from stele.rules.declaration import Declaration
 from storage.check import scrub_adopted
-from storage.check.fsck_trees import TreeEntries
+from storage.check.fsck.trees import TreeEntries
 from storage.check.scrub_adopted import AdoptedTree, TreeProgress
 from storage.commands import BuildIndex, Erase, RequireVersion, SetRetention
 from storage.database import directory

@@ -15,7 +15,9 @@ import pytest
 
 from stele.format.note import checkpoint_text
 from storage import keys
-from storage.check import fsck, fsck_scratch, fsck_state
+from storage.check import fsck
+from storage.check.fsck import scratch as fsck_scratch
+from storage.check.fsck import state as fsck_state
 from storage.commands import Condition
 from storage.database import directory
 from storage.database.engine import Batch, Engine

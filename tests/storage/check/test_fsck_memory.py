@@ -10,8 +10,11 @@ import pytest
 
 from stele.format.note import checkpoint_text
 from storage import keys, limits, rows
-from storage.check import findings, fsck, fsck_records, fsck_revisions, fsck_state
-from storage.check.fsck_journal import JournalCheck
+from storage.check import findings, fsck
+from storage.check.fsck import records as fsck_records
+from storage.check.fsck import revisions as fsck_revisions
+from storage.check.fsck import state as fsck_state
+from storage.check.fsck.journal import JournalCheck
 from storage.commands import CreateLedger
 from storage.database.cache_sizes import CacheSizes
 from storage.database.engine import Engine

@@ -15,7 +15,7 @@ from storage.apply import seal
 from storage.apply.recovery import load_without_maps
 from storage.check import fsck, tamper
 from storage.check.findings import FsckReport, no_progress
-from storage.check.fsck_indexes import check_indexes
+from storage.check.fsck.indexes import check_indexes
 from storage.check.scrub_adopted import AdoptedTree, TreeProgress
 from storage.check.scrub_trees import check_tree_row_at
 from storage.commands import BuildIndex, CreateProvableIndex, Erase, Import, RequireVersion, Seal

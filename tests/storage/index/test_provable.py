@@ -15,7 +15,7 @@ from stele.rules.declaration import Field
 from stele.rules.index_layout import key_of
 from storage import keys, limits, rows
 from storage.check.findings import FsckReport, no_progress
-from storage.check.fsck_trees import check_trees
+from storage.check.fsck.trees import check_trees
 from storage.commands import (
     CreateProvableIndex,
     CreateTable,

@@ -13,7 +13,8 @@ from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES, key_h
 from stele.verify.state_map import StateRow, verify_state
 from storage import keys
 from storage.apply import seal as sealing
-from storage.check import fsck, fsck_state
+from storage.check import fsck
+from storage.check.fsck import state as fsck_state
 from storage.database import directory
 from storage.database.disk import Disk
 from storage.database.engine import Engine

@@ -19,9 +19,9 @@ from stele.format.names import table_number
 from stele.format.times import parse_time
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress
-from storage.check.fsck_erasures import SeenErasures
-from storage.check.fsck_scratch import ScratchRows
-from storage.check.fsck_sorted import SortedRevisions, revision_digest
+from storage.check.fsck.erasures import SeenErasures
+from storage.check.fsck.scratch import ScratchRows
+from storage.check.fsck.sorted_revisions import SortedRevisions, revision_digest
 from storage.database.engine import Engine
 from storage.journal.blocks import Leaf, decode_leaf
 from storage.journal.tree import JournalTree

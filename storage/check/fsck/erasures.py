@@ -10,7 +10,7 @@ from stele.format.erasure import Erasure
 from stele.format.names import table_number
 from storage import keys, rows
 from storage.check.findings import FsckReport
-from storage.check.fsck_scratch import AWAITING_ERASURE, ScratchRows
+from storage.check.fsck.scratch import AWAITING_ERASURE, ScratchRows
 from storage.database.disk import differences
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under

@@ -9,7 +9,7 @@ from stele.format.block import Header
 from stele.format.state_map import key_hash, pack_row
 from storage import keys, limits, rows
 from storage.check.findings import FsckReport
-from storage.check.fsck_scratch import UNSEALED, ScratchRows
+from storage.check.fsck.scratch import UNSEALED, ScratchRows
 from storage.database.disk import differences
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under

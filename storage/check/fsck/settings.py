@@ -23,7 +23,7 @@ from storage.apply.recovery import load_without_map
 from storage.apply.well_formed import malformed
 from storage.approval_requests import decode_request
 from storage.check.findings import SETTINGS_PLACE, FsckReport, Progress, with_progress
-from storage.check.fsck_trees import DAMAGE
+from storage.check.fsck.trees import DAMAGE
 from storage.commands import RequestApprovalOnce
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import stem_of, under

@@ -13,7 +13,7 @@ import msgspec
 from storage import keys, rows
 from storage.approval_requests import decode_request
 from storage.check.findings import PROGRESS_EVERY_ROWS, FsckReport, Progress, with_progress
-from storage.check.fsck_journal import CheckedJournal
+from storage.check.fsck.journal import CheckedJournal
 from storage.database.engine import Engine
 from storage.errors import InvariantBroken, StorageFailed
 from storage.ledger_state import idempotency_key_of, stored_block

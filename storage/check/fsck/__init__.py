@@ -29,14 +29,14 @@ from storage.check.findings import (
     no_progress,
     with_progress,
 )
-from storage.check.fsck_indexes import check_indexes
-from storage.check.fsck_journal import JournalCheck, check_journal
-from storage.check.fsck_records import check_records, stored_uses
-from storage.check.fsck_revisions import check_revisions
-from storage.check.fsck_scratch import scratch_rows
-from storage.check.fsck_settings import check_settings
-from storage.check.fsck_sorted import SortedRevisions
-from storage.check.fsck_state import ReplayedState
+from storage.check.fsck.indexes import check_indexes
+from storage.check.fsck.journal import JournalCheck, check_journal
+from storage.check.fsck.records import check_records, stored_uses
+from storage.check.fsck.revisions import check_revisions
+from storage.check.fsck.scratch import scratch_rows
+from storage.check.fsck.settings import check_settings
+from storage.check.fsck.sorted_revisions import SortedRevisions
+from storage.check.fsck.state import ReplayedState
 from storage.database import directory
 from storage.database.engine import Engine, RaftRows, linked
 from storage.database.sync_mark import read_mark
@@ -211,7 +211,7 @@ def _check_ledger(
 
 
 def check_ledger(blocks: JournalCheck, progress: Progress) -> None:
-    """Run all passes but that of fsck_settings.py over a whole ledger. Raises StorageFailed."""
+    """Run all passes but that of settings.py over a whole ledger. Raises StorageFailed."""
     engine, report, name, row = blocks.engine, blocks.report, blocks.name, blocks.row
     journal = check_journal(blocks, progress)
     check_revisions(blocks, progress)

@@ -13,8 +13,8 @@ from stele.rules.errors import RuleBroken
 from storage import keys, rows
 from storage.apply.index_writes import entries_of
 from storage.check.findings import FsckReport, Progress, with_progress
-from storage.check.fsck_records import stored_uses
-from storage.check.fsck_trees import NO_INDEXES, SoundIndexes, check_trees
+from storage.check.fsck.records import stored_uses
+from storage.check.fsck.trees import NO_INDEXES, SoundIndexes, check_trees
 from storage.database.engine import Engine
 from storage.errors import InvariantBroken, StorageFailed
 from storage.index import change_log

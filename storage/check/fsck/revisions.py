@@ -6,8 +6,8 @@ from functools import lru_cache, partial
 
 from storage import keys, rows
 from storage.check.findings import FsckReport, Progress, with_progress
-from storage.check.fsck_journal import CheckedJournal, JournalCheck
-from storage.check.fsck_scratch import ScratchRows
+from storage.check.fsck.journal import CheckedJournal, JournalCheck
+from storage.check.fsck.scratch import ScratchRows
 from storage.database.engine import Engine
 from storage.erasure.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
