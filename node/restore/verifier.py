@@ -100,7 +100,9 @@ def _verify(store: Store, info: LedgerInfo, signed: Signed, progress: Progress) 
     signed_size, signed_root = signed.get(info.name, (None, None))
     journal = store.journal(info.name)
     reread = partial(lines_of, journal)
-    verifier = ExportVerifier(None, store=spilled_store(), reread=reread, new_rows=SpilledRows)
+    verifier = ExportVerifier(
+        None, store=spilled_store(), reread=reread, new_rows=SpilledRows, defers_seals=True
+    )
     # An unfinished import is a part of a journal, whose later blocks may have erased contents.
     size = info.size + info.importing
     head = {"export": 1, "ledger": info.id.hex(), "name": info.name, "from": 0, "to": info.size}

@@ -31,13 +31,15 @@ def children(monkeypatch):
     assert all(each.returncode is not None for each in started)
 
 
-def export(path, *, forged_at=(), damaged=False):
+def export(path, *, forged_at=(), damaged=False, wrong_seal_at=None):
     books = Books()
     books.index()
     books.index()
     for number in range(8):
         books.put(f"k{number}", f"k{number // 2}", "other", amount=number)
         books.seal(**(FORGED if number in forged_at else {}))
+        if number == wrong_seal_at:
+            books.journal.seal(state_root=bytes(32))
     path.write_bytes(b"\n".join(books.journal.export()[: -1 if damaged else None]))
     return path
 
@@ -60,6 +62,15 @@ def test_the_first_error_is_that_of_one_core(tmp_path, children, forged_at, dama
     assert isinstance(expected, tuple) == (damaged or bool(forged_at))
     assert verdict(path, 3) == expected
     assert len(children) == 2
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(("wrong_seal_at", "first"), [(1, "state root"), (5, "root of index")])
+def test_a_deferred_seal_and_a_worker_fail_in_order(tmp_path, children, wrong_seal_at, first):
+    path = export(tmp_path / "export", forged_at=(3,), wrong_seal_at=wrong_seal_at)
+    assert first in verdict(path, 1)[1]
+    assert verdict(path, 3) == verdict(path, 1)
+    assert children
 
 
 @pytest.mark.system

@@ -39,7 +39,10 @@ Progress = Callable[[int], None]
 """Called with the number of blocks checked so far."""
 
 _SAVE_EVERY_S = 60
-"""How often a long audit saves its state so that it can resume. Saving waits for the next seal block."""
+"""When a long audit first saves its state so that it can resume. Saving waits for the next seal block.
+
+The interval doubles after each save, because a save may rewrite the whole state map.
+"""
 
 _OWN_COPY_ADVICE = (
     "This says nothing about the cluster: the likely cause is your own disk, or a change to the folder. Keep "
@@ -126,11 +129,12 @@ class Auditor:
             reread=self._reread,
             new_replay=self._trees.new_replay,
             store=self._store,
+            defers_seals=True,
         )
         self._chain.withheld_places = WithheldPlaces(self._store)
         self._offset_bytes, self._digest = self._copy.begin_bytes, b""
         self._mark: Mark | None = None
-        self._save_at_s = monotonic() + _SAVE_EVERY_S
+        self._save_after(_SAVE_EVERY_S)
         if summary is not None:
             take_up(self._chain, summary.head)
             self._trees.restore(self._chain)
@@ -181,13 +185,14 @@ class Auditor:
             known = None if note is None else self._opened(note)
         if known is not None and known.size <= self._chain.next_seq:
             raise StateDamaged("the saved state is newer than the copy's checkpoint")
-        for line in self._copy.blocks(self._offset_bytes):
-            self._append(line)
-            if known is not None and self._chain.next_seq == known.size:
-                _compare(known, self._chain.tree.root())
-            self._save_if_due()
-            if progress is not None:
-                progress(self._chain.next_seq)
+        with self._chain.settling():
+            for line in self._copy.blocks(self._offset_bytes):
+                self._append(line)
+                if known is not None and self._chain.next_seq == known.size:
+                    _compare(known, self._chain.tree.root())
+                self._save_if_due()
+                if progress is not None:
+                    progress(self._chain.next_seq)
         if known is not None and self._chain.next_seq < known.size:
             raise Incomplete(
                 "journal.ndjson was truncated or deleted; blocks of the copy",
@@ -244,6 +249,7 @@ class Auditor:
             raise StateDamaged("the blocks of an interrupted run are missing or damaged")
         if self._incoming is not None:
             self._append(seal)
+            self._chain.settle()  # A fault here is one of the saved state, and not of the cluster.
         return self._incoming is not None
 
     def _reread(self, from_seq: int, to_seq: int) -> Iterator[bytes]:
@@ -260,14 +266,19 @@ class Auditor:
         self._digest = _chained(self._digest, line)
         self._offset_bytes += len(line) + 1
 
+    def _save_after(self, interval_s: float) -> None:
+        self._save_interval_s, self._save_at_s = interval_s, monotonic() + interval_s
+
     def _save_if_due(self) -> None:
-        if monotonic() >= self._save_at_s:
+        if self._mark is not None and monotonic() >= self._save_at_s:
             self._save()
+            self._save_after(2 * self._save_interval_s)
 
     def _save(self) -> None:
         """Save the audit's progress to disk, but only if the last verified block is a seal (a state root)."""
         if self._mark is None:
             return
+        self._chain.settle()
         if self._incoming is not None:
             self._incoming.sync()
         trees = self._trees.save(self._chain)
@@ -282,7 +293,6 @@ class Auditor:
         )
         self._copy.state.commit(summary)
         self._copy.delete_replay()
-        self._save_at_s = monotonic() + _SAVE_EVERY_S
 
     def keep(self) -> None:
         """Save the verification state, so that the next audit can resume from it.
@@ -298,6 +308,7 @@ class Auditor:
                 self._rebuild(error, None)
                 self._save()
             self._mark = None
+            self._save_after(_SAVE_EVERY_S)
 
     async def follow_once(self, progress: Progress | None = None) -> AuditReport:
         """Download and verify the journal's new blocks, and add them to the local copy.
@@ -377,7 +388,8 @@ class Auditor:
         signed = _Signed(kept, newest, self._opened)
         try:
             async with aclosing(kept):
-                await self._read(signed, self._incoming, progress)
+                with self._chain.settling():
+                    await self._read(signed, self._incoming, progress)
             try:
                 late = await self._check_missing()
             except VerificationFailed as error:

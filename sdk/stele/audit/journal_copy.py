@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import shutil
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
@@ -20,7 +21,7 @@ from pathlib import Path
 import msgspec
 
 from stele.audit.state_file import StateFile
-from stele.common.files import replacing, write_private
+from stele.common.files import put_in_place, replacing, write_private
 from stele.common.local_paths import local_path
 from stele.common.system import IS_UNIX, lock_file
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
@@ -73,7 +74,8 @@ class JournalCopy:
                 self.state.delete()
                 self._late.unlink(missing_ok=True)
                 write_private(self._journal, msgspec.json.encode(head) + b"\n")
-            self._begin_bytes = self._check_head(head)
+            self._head_line = self._check_head(head)
+            self._begin_bytes = len(self._head_line)
             self._cut_torn_line()
             self.stamp: str | None = self._stamp()
             """A fingerprint that changes weekly, and with the journal file. None after a foreign write."""
@@ -164,9 +166,14 @@ class JournalCopy:
     def incoming(self, kept_bytes: int = 0) -> Incoming:
         """A file for new blocks until they are checked against a checkpoint.
 
-        It begins with `kept_bytes` of an interrupted run's file.
+        It begins with `kept_bytes` of an interrupted run's blocks. The file for an empty copy also has the
+        copy's first line, so that it can replace the copy.
         """
-        return Incoming(self._incoming, kept_bytes)
+        return Incoming(self._incoming, kept_bytes, self._head_line if self._is_empty else b"")
+
+    @property
+    def _is_empty(self) -> bool:
+        return self.size_bytes == self._begin_bytes
 
     def accept(self, incoming: Incoming, note: str, late_erasures: Sequence[int] = ()) -> None:
         """Append verified blocks, and save `note`, the checkpoint that covers them.
@@ -176,17 +183,18 @@ class JournalCopy:
         incoming.close()
         try:
             is_untouched = self.stamp == self._stamp()
-            with self._incoming.open("rb") as source, self._journal.open("ab") as file:
-                while piece := source.read(1 << 20):
-                    file.write(piece)
-                file.flush()
-                os.fsync(file.fileno())
+            if incoming.begin_bytes and self._is_empty and not self._journal.is_symlink():
+                with self._incoming.open("ab") as file:
+                    os.fsync(file.fileno())
+                put_in_place(self._incoming, self._journal)
+            else:
+                _append(self._incoming, incoming.begin_bytes, self._journal)
             self.stamp = self._stamp() if is_untouched else None
             write_private(self._note, note.encode())
             # Written last, so that a crash cannot make the count of withheld contents too low.
             if late_erasures:
                 write_private(self._late, msgspec.json.encode([*self.late_erasures(), *late_erasures]))
-            self._incoming.unlink()
+            self._incoming.unlink(missing_ok=True)
         except OSError as error:
             raise CopyDamaged(f"cannot write {self.directory}: {error.strerror or error}") from error
 
@@ -196,11 +204,16 @@ class JournalCopy:
         number = sum(1 for _ in self.directory.glob("evidence-*.note"))
         evidence = self.directory / f"evidence-{number}.ndjson"
         with _writing(evidence):
-            os.replace(self._incoming, evidence)
+            if incoming.begin_bytes:
+                write_private(evidence, b"")
+                _append(self._incoming, incoming.begin_bytes, evidence)
+                self._incoming.unlink()
+            else:
+                os.replace(self._incoming, evidence)
             write_private(evidence.with_suffix(".note"), note.encode())
         return evidence
 
-    def _check_head(self, head: CopyHead) -> int:
+    def _check_head(self, head: CopyHead) -> bytes:
         with self._journal.open("rb") as file:
             line = file.readline(EXPORT_LINE_SIZE_BYTES_MAX)
         try:
@@ -209,7 +222,7 @@ class JournalCopy:
             raise CopyDamaged(f"{self._journal} is not a copy of a journal: {error}") from error
         if found != head:
             raise CopyDamaged(f"{self._journal} is a copy of {found.origin} ({found.ledger_id})")
-        return len(line)
+        return line
 
     def _cut_torn_line(self) -> None:
         """Truncate lines left by a crash. These are incomplete, or not covered by a checkpoint."""
@@ -230,12 +243,18 @@ class JournalCopy:
 class Incoming:
     """A staging file for blocks not yet added to the auditor's journal copy. Methods raise CopyDamaged."""
 
-    def __init__(self, path: Path, kept_bytes: int = 0) -> None:
+    def __init__(self, path: Path, kept_bytes: int = 0, head_line: bytes = b"") -> None:
+        """A new file begins with `head_line`. One that version 0.7.0 or earlier has begun lacks that line."""
         self._path = path
         with _writing(path):
             path.touch(mode=0o600)
-            os.truncate(path, min(kept_bytes, path.stat().st_size))
+            if kept_bytes and next(_lines(path, 0), b"") + b"\n" != head_line:
+                head_line = b""
+            self.begin_bytes = len(head_line)
+            """The offset of the first block."""
+            os.truncate(path, kept_bytes and min(self.begin_bytes + kept_bytes, path.stat().st_size))
             self._file = path.open("ab")
+            self._file.write(b"" if kept_bytes else head_line)
 
     def sync(self) -> None:
         with _writing(self._path):
@@ -250,7 +269,7 @@ class Incoming:
         """Iterate over the blocks in the staging file, each a line of JSON."""
         with _writing(self._path):
             self._file.flush()
-        return _lines(self._path, 0)
+        return _lines(self._path, self.begin_bytes)
 
     def close(self) -> None:
         with _writing(self._path):
@@ -264,6 +283,14 @@ def _writing(path: Path) -> Iterator[None]:
         yield
     except OSError as error:
         raise CopyDamaged(f"cannot write {path}: {error.strerror or error}") from error
+
+
+def _append(source: Path, offset_bytes: int, target: Path) -> None:
+    with source.open("rb") as read, target.open("ab") as file:
+        read.seek(offset_bytes)
+        shutil.copyfileobj(read, file)
+        file.flush()
+        os.fsync(file.fileno())
 
 
 def _lines(path: Path, offset_bytes: int) -> Iterator[bytes]:

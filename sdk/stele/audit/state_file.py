@@ -15,6 +15,7 @@ from zlib import crc32
 
 import msgspec
 
+from stele.common.temporary_database import file_errors
 from stele.journal.spilled_store import SCHEMA, SpilledPages
 from stele.verify.index_roots import RootRevision
 from stele.verify.saved_chain import Head
@@ -22,6 +23,8 @@ from stele.verify.store import StateDamaged
 
 _SUMMARY_PAGE, _DIGEST_PAGE = -1, -2
 _ROWS_SCHEMA = "CREATE TABLE IF NOT EXISTS rows (owner, key, checksum, row, PRIMARY KEY (owner, key))"
+_QUEUE_SCHEMA = "CREATE TEMP TABLE IF NOT EXISTS queue (owner, key, row)"
+_SORTED_ROWS_MAX = 4_096
 
 
 class Chunks(msgspec.Struct, frozen=True, array_like=True):
@@ -116,10 +119,29 @@ class StateFile(SpilledPages):
             self._database.executemany("DELETE FROM rows WHERE owner = ? AND key = ?", deleted)
             self._database.executemany(upsert, written)
 
+    def queue_rows(self, owner: str, rows: Mapping[str, bytes | None]) -> None:
+        """Like `write_rows`, but the rows only wait in a temporary file for `write_queued`."""
+        queued = ((owner, key, row) for key, row in rows.items())
+        with file_errors("the keys of a provable index"):
+            self._database.execute(_QUEUE_SCHEMA)
+            self._database.executemany("INSERT INTO queue VALUES (?, ?, ?)", queued)
+
+    def write_queued(self, owner: str) -> None:
+        """Write an owner's queued rows in the order of their keys, which writes each page only once."""
+        # Beside MAX, SQLite takes the other columns from the same row.
+        newest = "SELECT key, row, MAX(rowid) FROM queue WHERE owner = ? GROUP BY key ORDER BY key"
+        with self._errors():
+            found = self._database.execute(newest, (owner,))
+            while some := found.fetchmany(_SORTED_ROWS_MAX):
+                self.write_rows(owner, {key: row for key, row, _ in some})
+            self._database.execute("DELETE FROM queue WHERE owner = ?", (owner,))
+
     def delete_rows(self, owner: str) -> None:
         with self._errors():
             self._database.execute(_ROWS_SCHEMA)
             self._database.execute("DELETE FROM rows WHERE owner = ?", (owner,))
+            self._database.execute(_QUEUE_SCHEMA)
+            self._database.execute("DELETE FROM queue WHERE owner = ?", (owner,))
 
     def summary(self) -> Summary | None:
         """The audit summary that `commit` last saved in this file, or None."""

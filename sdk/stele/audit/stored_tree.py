@@ -38,14 +38,46 @@ class _BufferedRows:
                 self._size_bytes += len(row or b"") + len(key) + _OVERHEAD_BYTES
         self.unwritten.update(rows)
         if self._size_bytes > self._budget_bytes:
-            self.flush()
+            self._make_room()
+
+    def _make_room(self) -> None:
+        self.flush()
 
     def flush(self) -> None:
-        self._file.write_rows(self._owner, self.unwritten)
-        self.unwritten, self._size_bytes = {}, 0
+        self._file.write_rows(self._owner, self._taken())
+
+    def _taken(self) -> dict[str, bytes | None]:
+        taken, self.unwritten, self._size_bytes = self.unwritten, {}, 0
+        return taken
 
     def delete(self) -> None:
         self._file.delete_rows(self._owner)
+
+
+class _QueuedRows(_BufferedRows):
+    """Rarely read rows with scattered keys. They are sorted into the file only for a read or a save."""
+
+    _has_queue = False
+
+    def read(self, key: str) -> bytes:
+        if key not in self.unwritten:
+            self._write_queued()
+        return super().read(key)
+
+    def _make_room(self) -> None:
+        self._file.queue_rows(self._owner, self._taken())
+        self._has_queue = True
+
+    def flush(self) -> None:
+        if self._has_queue:
+            self._make_room()
+            self._write_queued()
+        super().flush()
+
+    def _write_queued(self) -> None:
+        if self._has_queue:
+            self._file.write_queued(self._owner)
+            self._has_queue = False
 
 
 class StoredTree:
@@ -56,7 +88,7 @@ class StoredTree:
 
     def __init__(self, file: StateFile, number: int, budget_bytes: int) -> None:
         self._nodes = _BufferedRows(file, f"n{number}", budget_bytes // 2)
-        self._tree_keys = _BufferedRows(file, f"k{number}", budget_bytes // 2)
+        self._tree_keys = _QueuedRows(file, f"k{number}", budget_bytes // 2)
         self._top: bytes | None = None
 
     def root(self) -> bytes:

@@ -191,14 +191,19 @@ class EarlyEnd:
         A cluster that refused one of those erasures would be left with an import that cannot finish.
         """
         report = self._export.report
-        chain = Chain(report.ledger, report.name, store=spilled_store(), new_rows=SpilledRows)
-        with observer.progress("verifying the end", "blocks", total=self._last.seq) as bar:
-            for seq, line in enumerate(self.lines(self._read())):
-                try:
+        chain = Chain(
+            report.ledger, report.name, store=spilled_store(), new_rows=SpilledRows, defers_seals=True
+        )
+        try:
+            with (
+                observer.progress("verifying the end", "blocks", total=self._last.seq) as bar,
+                chain.settling(),
+            ):
+                for seq, line in enumerate(self.lines(self._read())):
                     chain.append(line)
-                except VerificationError as error:
-                    raise Conflict(
-                        f"the import cannot end with block {self._end_seq}, because a later erasure would "
-                        f"break a rule ({error}): choose another end. Nothing was imported"
-                    ) from error
-                bar.update(seq, completed=seq)
+                    bar.update(seq, completed=seq)
+        except VerificationError as error:
+            raise Conflict(
+                f"the import cannot end with block {self._end_seq}, because a later erasure would "
+                f"break a rule ({error}): choose another end. Nothing was imported"
+            ) from error

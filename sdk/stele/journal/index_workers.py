@@ -6,6 +6,7 @@ As a program, it reads framed `_Task`s until its input ends or one fails, and th
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import weakref
@@ -19,7 +20,7 @@ from stele.common import piped_child
 from stele.common.child_process import find_interpreter
 from stele.common.temporary_database import TemporaryFileFailed
 from stele.journal.spilled_rows import SpilledRows
-from stele.verify.errors import Mismatch
+from stele.verify.errors import Mismatch, VerificationError
 from stele.verify.index_replay import IndexReplay, ReplayedTree, TreeChanges
 
 WORKERS_MAX = 8
@@ -31,6 +32,7 @@ _PIPE_SIZE_BYTES = 1 << 20
 """The buffer size of a worker's pipe, if the OS allows setting it. It bounds the queued tasks."""
 
 _READY = b"ready\n"
+_named_block = re.compile(r"block (\d+):").match
 
 
 class _Task(msgspec.Struct, array_like=True):
@@ -66,8 +68,14 @@ _decode_task = msgspec.msgpack.Decoder(_Task).decode
 _decode_outcome = msgspec.msgpack.Decoder(_Failure | None).decode
 
 
-class _Stopped(Exception):
+class _Stopped(VerificationError):
     """A worker has failed. Leaving `IndexWorkers` raises the reason."""
+
+
+def _precedes(error: BaseException | None, failure: _Failure) -> bool:
+    """Whether the verifier's error names no later block than a worker's failure, as a deferred seal may."""
+    own, other = _named_block(error.what if isinstance(error, Mismatch) else ""), _named_block(failure.what)
+    return own is not None and other is not None and int(own[1]) <= int(other[1])
 
 
 def usable_cores() -> int:
@@ -98,8 +106,9 @@ class IndexWorkers:
         try:
             if error is None or isinstance(error, Exception):
                 failures = [found for each in self._workers if (found := each.finish())]
-                if failures:
-                    raise min(failures, key=lambda each: each.number).error() from None
+                first = min(failures, key=lambda each: each.number, default=None)
+                if first is not None and not _precedes(error, first):
+                    raise first.error() from None
         finally:
             for each in self._workers:
                 each.close()
@@ -147,7 +156,7 @@ class _Worker:
         if not self._is_started:
             self._start()
         if not self._flush():
-            raise _Stopped
+            raise _Stopped("a worker has failed")
 
     def finish(self) -> _Failure | None:
         """Wait for all tasks."""

@@ -71,7 +71,11 @@ def _verified(
     first = next(lines, b"")
     head = ExportHead.parse(first)
     verifier = ExportVerifier(
-        key, store=spilled_store(), reread=rereading(journal.export), new_replay=workers.new_replay
+        key,
+        store=spilled_store(),
+        reread=rereading(journal.export),
+        new_replay=workers.new_replay,
+        defers_seals=True,
     )
     with observer.progress("verifying", "blocks", total=head.to_seq) as bar:
         verifier.feed(first)

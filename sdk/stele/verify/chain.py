@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
 
@@ -17,7 +18,7 @@ from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_
 from stele.verify.contents import Reread, current_contents, opened
 from stele.verify.corrections import Corrections, EndedRetentions, after, named_corrections
 from stele.verify.erasures import Erasures
-from stele.verify.errors import BrokenChain, Malformed, Mismatch
+from stele.verify.errors import BrokenChain, Malformed, Mismatch, VerificationError
 from stele.verify.history import CATALOGUE, History
 from stele.verify.index_replay import Content, NewReplay, NewRows
 from stele.verify.index_roots import NO_ROOTS, IndexRoots, RootCounts
@@ -59,12 +60,15 @@ class Chain:
         new_rows: NewRows = dict,
         new_replay: NewReplay | None = None,
         store: Store | None = None,
+        defers_seals: bool = False,
     ) -> None:
         """Start verifying the ledger with the hex id `ledger` at block `first_seq`.
 
         With `history`, every key is tracked, and state and index roots are recomputed if `first_seq` is 0.
         `replaced` must be empty, and collects the times of overwritten puts. Revisions must be signed by
         `signers`. `reread` fetches earlier blocks again. `new_rows`, `new_replay` and `store` supply storage.
+
+        `defers_seals` checks the state roots together, which is faster. Then trust no block before `settle`.
         """
         store = store or Store()
         self.ledger = ledger
@@ -91,6 +95,7 @@ class Chain:
         self.state = StateReplay(ledger, store) if history and first_seq == 0 else None
         self.indexes = IndexRoots(self.history, new_rows, new_replay) if self.history and self.state else None
         self._reread = reread
+        self._defers_seals = defers_seals
         self.corrections: Corrections = ()
         self._first_seq = first_seq
         self.seals = 0
@@ -129,6 +134,28 @@ class Chain:
 
     def append(self, line: bytes) -> None:
         """Check the next block, JSON text as served. Raises VerificationError."""
+        try:
+            self._append(line)
+        except VerificationError:
+            self.settle()  # A wrong seal is the earlier fault.
+            raise
+
+    def settle(self) -> None:
+        """Check the state roots that were deferred. Raises Mismatch for the first wrong one."""
+        if self.state is not None and self._defers_seals:
+            self.state.root()
+
+    @contextmanager
+    def settling(self) -> Iterator[None]:
+        """Call `settle` at the end of the context, and before a VerificationError leaves it."""
+        try:
+            yield
+        except VerificationError:
+            self.settle()
+            raise
+        self.settle()
+
+    def _append(self, line: bytes) -> None:
         seq = self.next_seq
         if len(line) > EXPORT_LINE_SIZE_BYTES_MAX:
             raise Malformed(
@@ -236,7 +263,9 @@ class Chain:
         _expect(seq, "corrections", self.corrections, shown)
         self.seals += 1
         if self.state is not None:
-            _expect(seq, "state root", self.state.root().hex(), header.state_root)
+            self.state.seal(seq, self.state_root)
+            if not self._defers_seals:
+                self.state.root()
         if self.indexes and self.history and self.state:
             self.indexes.seal(seq, partial(current_contents, self.history, self.state, self._reread))
 

@@ -42,6 +42,7 @@ def current_contents(
     if reread is None:
         yield from ((key, None) for key, _ in history.newest_puts(table_id))
         return
+    state.root()
     wanted = Map(history.store.scratch, None, int, int)
     for _, seq in history.newest_puts(table_id):
         wanted[seq] = wanted.get(seq, 0) + 1

@@ -118,6 +118,7 @@ def verify_export(
         new_rows=new_rows,
         new_replay=new_replay,
         store=store,
+        defers_seals=True,
     )
     for line in lines:
         verifier.feed(line)
@@ -141,6 +142,9 @@ class ExportVerifier:
 
     No contents are kept. If a table gets a provable index after its first document, `reread` supplies the
     earlier blocks again. Without it, the roots that cover them are counted as not recomputed.
+
+    With `defers_seals`, the state roots of all seals are checked together, which is faster. A wrong one may
+    then be reported only with a later line, or by `finish`.
     """
 
     def __init__(
@@ -154,6 +158,7 @@ class ExportVerifier:
         new_rows: NewRows = dict,
         new_replay: NewReplay | None = None,
         store: Store | None = None,
+        defers_seals: bool = False,
     ) -> None:
         self._trust = trust if trust is None or isinstance(trust, VerifierKey) else policy_of(trust)
         self._ledger_id = ledger_id
@@ -163,6 +168,7 @@ class ExportVerifier:
         self._new_rows = new_rows
         self._new_replay = new_replay
         self._store = store
+        self._defers_seals = defers_seals
         self._begun: tuple[shape.ExportStart, Chain, Checkpoint | None] | None = None
         self.unknown: UnknownForm | None = None
         """The first unknown record. Only hashes are checked from there on, and `finish` raises an error."""
@@ -206,11 +212,13 @@ class ExportVerifier:
                 new_rows=self._new_rows,
                 new_replay=self._new_replay,
                 store=self._store,
+                defers_seals=self._defers_seals,
             )
             self._begun = start, chain, signed
             return
         start, chain, _ = self._begun
         if chain.next_seq == start.to:
+            chain.settle()
             raise Malformed(f"the export continues after its last block, {start.to - 1}")
         if self.unknown is None:
             try:
@@ -229,6 +237,7 @@ class ExportVerifier:
         if self._begun is None:
             raise Incomplete("the export is empty")
         start, chain, signed = self._begun
+        chain.settle()
         if self.blocks_done < self.blocks:
             raise Incomplete("blocks of the export", expected=self.blocks, found=self.blocks_done)
         if start.to == start.size and chain.erasures.awaited and self.unknown is None:
@@ -265,14 +274,15 @@ class ExportVerifier:
         hashes = {each.erased_by: each.block_hash for each in late}
         end = max(hashes) + 1
         found = []
-        for line in rereading(export)(chain.next_seq, end):
-            seq = chain.next_seq
-            chain.append(line)
-            if seq in hashes:
-                # Each block names the hash of the one before, so this also proves the blocks in between.
-                if chain.previous != hashes[seq]:
-                    raise Mismatch(f"hash of block {seq}", expected=hashes[seq], found=chain.previous)
-                found.append((_block_decoder.decode(line), contents[seq]))
+        with chain.settling():
+            for line in rereading(export)(chain.next_seq, end):
+                seq = chain.next_seq
+                chain.append(line)
+                if seq in hashes:
+                    # Each block names the hash of the one before, so this also proves the blocks in between.
+                    if chain.previous != hashes[seq]:
+                        raise Mismatch(f"hash of block {seq}", expected=hashes[seq], found=chain.previous)
+                    found.append((_block_decoder.decode(line), contents[seq]))
         if chain.next_seq != end:
             raise Incomplete("blocks up to the last erasure", expected=end, found=chain.next_seq)
         return found

@@ -53,6 +53,10 @@ PROGRESS_EVERY_BLOCKS: Final = 1000
 SAVED_ROWS_PER_FRAME_MAX: Final = 16_384
 """The maximum number of keys or buckets in one chunk of a verification's saved state."""
 
+WAITING_CHANGES_MIN: Final = 1_000
+WAITING_CHANGES_MAX: Final = 50_000
+"""The rows and seals of a replayed state map that wait in memory. The budget decides between both bounds."""
+
 BUCKET_DEPTH_MAX: Final = 256
 BUCKET_ROWS_MAX: Final = 12
 """The most rows in a bucket of the state map.

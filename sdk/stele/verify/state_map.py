@@ -7,24 +7,45 @@ other does.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache
 from hashlib import sha256
-from typing import Final, NamedTuple
+from struct import Struct
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 from msgspec import UnsetType
 
 from stele.verify import shape
-from stele.verify.errors import InvalidProof, Malformed
-from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX, TABLES_CACHED_MAX
+from stele.verify.errors import InvalidProof, Malformed, Mismatch
+from stele.verify.limits import (
+    BUCKET_DEPTH_MAX,
+    BUCKET_ROWS_MAX,
+    TABLES_CACHED_MAX,
+    WAITING_CHANGES_MAX,
+    WAITING_CHANGES_MIN,
+)
+from stele.verify.state_tree import (
+    EMPTY,
+    HASH_SIZE_BYTES,
+    NO_VERSION,
+    ROW_SIZE_BYTES,
+    Batches,
+    ReplayedMap,
+    Timeline,
+    bucket_hash,
+    last_of,
+    split_rows,
+    step_of,
+)
 from stele.verify.store import StateDamaged, Store
 
-_ROW_SIZE_BYTES: Final = 80
-_HASH_SIZE_BYTES: Final = 32
 _HASH_BITS: Final = 256
 _LEDGER_ID_SIZE_BYTES: Final = 16
-_EMPTY: Final = bytes(_HASH_SIZE_BYTES)
+_BUDGET_BYTES_PER_CHANGE: Final = 2_048
+"""A descent then takes at most a quarter of a store's budget."""
+
+_pack_version = Struct(">QQ").pack
 
 
 class StateRow(NamedTuple):
@@ -63,8 +84,8 @@ def verify_state(proof: object, place: bytes, state_root: bytes) -> StateRow | N
     of children) and "empty" (marks the siblings without rows, which must be omitted). Raises Malformed, and
     InvalidProof if the proof does not lead to `state_root`.
     """
-    if len(place) != _HASH_SIZE_BYTES or len(state_root) != _HASH_SIZE_BYTES:
-        raise Malformed("place and state root: bytes", expected=_HASH_SIZE_BYTES)
+    if len(place) != HASH_SIZE_BYTES or len(state_root) != HASH_SIZE_BYTES:
+        raise Malformed("place and state root: bytes", expected=HASH_SIZE_BYTES)
     parsed = shape.convert(proof, shape.StateProof, "state proof")
     return check_state_proof(parsed, place, state_root)
 
@@ -79,15 +100,15 @@ def check_state_proof(proof: shape.StateProof, place: bytes, state_root: bytes) 
         expected = f"an even number up to {BUCKET_DEPTH_MAX}"
         raise Malformed("state proof: bucket_depth", expected=expected, found=depth)
     siblings = _siblings(proof, depth)
-    if depth and siblings.startswith(_EMPTY * 3):
+    if depth and siblings.startswith(EMPTY * 3):
         raise InvalidProof("state proof: the node above the bucket has too few rows to be divided")
     rows = shape.decode_base64(proof.rows, "state proof: rows")
-    if len(rows) % _ROW_SIZE_BYTES or len(rows) > BUCKET_ROWS_MAX * _ROW_SIZE_BYTES:
-        expected = f"at most {BUCKET_ROWS_MAX} rows of {_ROW_SIZE_BYTES} bytes"
+    if len(rows) % ROW_SIZE_BYTES or len(rows) > BUCKET_ROWS_MAX * ROW_SIZE_BYTES:
+        expected = f"at most {BUCKET_ROWS_MAX} rows of {ROW_SIZE_BYTES} bytes"
         raise Malformed("state proof: rows", expected=expected, found=f"{len(rows)} bytes")
     path = int.from_bytes(place, "big") >> (_HASH_BITS - depth)
     found = _find(rows, place, path, depth)
-    _check_root(_bucket(rows, depth), path, siblings, state_root)
+    _check_root(bucket_hash(rows, depth), path, siblings, state_root)
     return found
 
 
@@ -96,14 +117,14 @@ def _find(rows: bytes, place: bytes, path: int, depth: int) -> StateRow | None:
     found = None
     before = b""
     shift = _HASH_BITS - depth
-    for start in range(0, len(rows), _ROW_SIZE_BYTES):
+    for start in range(0, len(rows), ROW_SIZE_BYTES):
         hashed = rows[start : start + 32]
         if hashed <= before:
             raise Malformed("state proof: rows are not in order, or one is repeated")
         if int.from_bytes(hashed, "big") >> shift != path:
             raise InvalidProof("state proof: a row does not belong to the bucket of the key")
         if hashed == place:
-            found = _parsed(rows[start : start + _ROW_SIZE_BYTES])
+            found = _parsed(rows[start : start + ROW_SIZE_BYTES])
         before = hashed
     return found
 
@@ -131,24 +152,19 @@ def _siblings(proof: shape.StateProof, depth: int) -> bytes:
         left_out = empty >> shift & 7
         for bit in (4, 2, 1):
             if left_out & bit:
-                parts.append(_EMPTY)
+                parts.append(EMPTY)
             else:
-                parts.append(shown[at : at + _HASH_SIZE_BYTES])
-                at += _HASH_SIZE_BYTES
+                parts.append(shown[at : at + HASH_SIZE_BYTES])
+                at += HASH_SIZE_BYTES
     return b"".join(parts)
 
 
 def _expect_siblings(shown: bytes, count: int) -> None:
-    if len(shown) != count * _HASH_SIZE_BYTES:
+    if len(shown) != count * HASH_SIZE_BYTES:
         raise Malformed("state proof: siblings", expected=f"{count} hashes", found=f"{len(shown)} bytes")
     # Omitting them is mandatory, so that a proof has only one form. No real hash is all zeros.
-    if _EMPTY in shown:
+    if EMPTY in shown:
         raise Malformed("state proof: siblings", expected="none that has no rows", found="zeros")
-
-
-def _bucket(rows: bytes, depth: int) -> bytes:
-    """The hash of a bucket at this depth; a node without rows is all zeros."""
-    return sha256(bytes([2, depth // 2]) + rows).digest() if rows else _EMPTY
 
 
 def _check_root(node: bytes, path: int, siblings: bytes, state_root: bytes) -> None:
@@ -161,161 +177,146 @@ def _check_root(node: bytes, path: int, siblings: bytes, state_root: bytes) -> N
         raise InvalidProof("state proof: root", expected=state_root, found=node)
 
 
-_Subtree = bytes | int
-"""A tree node: a leaf's sorted rows (bytes), or the number of the `Store` page with an inner node (int)."""
+OnWrongSeal: TypeAlias = Callable[[int, bytes, bytes], None]
+"""Called with a seal's block number, the recomputed state root, and the root that the seal claims."""
 
-_encode = msgspec.msgpack.Encoder().encode
-_decode_node = msgspec.msgpack.Decoder(tuple[list[bytes], list[_Subtree]]).decode
-_decode_top = msgspec.msgpack.Decoder(tuple[bytes, _Subtree]).decode
-
-
-def _split(rows: bytes) -> list[bytes]:
-    return [rows[start : start + _ROW_SIZE_BYTES] for start in range(0, len(rows), _ROW_SIZE_BYTES)]
-
-
-def _merged(bucket: bytes, rows: list[bytes]) -> bytes:
-    """Merge sorted `rows` into a bucket's packed rows, replacing old rows that have the same key hash."""
-    if not bucket:
-        return b"".join(rows)
-    parts, start, at, end = [], 0, 0, len(bucket)
-    for row in rows:
-        place = row[:_HASH_SIZE_BYTES]
-        while at < end and bucket[at : at + _HASH_SIZE_BYTES] < place:
-            at += _ROW_SIZE_BYTES
-        parts += [bucket[start:at], row]
-        if bucket.startswith(place, at):
-            at += _ROW_SIZE_BYTES
-        start = at
-    return b"".join(parts) + bucket[start:]
-
-
-def _quarters(rows: list[bytes], depth: int) -> dict[int, list[bytes]]:
-    """Group rows by child node (0 to 3), given by the two bits of their key hash at bit `depth`."""
-    quarters: dict[int, list[bytes]] = {}
-    byte, shift = depth >> 3, 6 - depth % 8
-    for row in rows:
-        quarters.setdefault(row[byte] >> shift & 3, []).append(row)
-    return quarters
+_Seal: TypeAlias = tuple[int, bytes]
+_decode_seals = msgspec.msgpack.Decoder(list[_Seal]).decode
 
 
 class StateReplay:
     """The whole map, rebuilt from a journal to recompute the root of every seal.
 
-    Call `root` before reading rows: until then, the newest ones may be missing.
+    Rows and seals only wait until `root` is called, which checks all those seals in one descent of the tree.
+    Call it before reading rows, too. Methods raise StateDamaged.
     """
 
-    def __init__(self, ledger_id: str, store: Store | None = None) -> None:
+    def __init__(
+        self, ledger_id: str, store: Store | None = None, on_wrong_seal: OnWrongSeal | None = None
+    ) -> None:
+        """Without `on_wrong_seal`, the first wrong seal raises Mismatch, and so does each later `root`."""
         self._ledger_id = ledger_id
         self._store = store or Store()
-        pages = self._store.extents["state"].pages
-        self.is_resumed = bool(pages)
+        self._map = ReplayedMap(self._store)
+        self.is_resumed = self._map.is_resumed
         """Whether the tree comes from a saved verification. If so, nodes are checked before each update."""
-        self._expected: dict[bytes, tuple[int, int] | None] = {}
-        if not pages:
-            pages.append(self._store.add(_encode((_EMPTY, b""))))
-        self._top_page = pages[0]
+        self._on_wrong_seal = on_wrong_seal or self._refuse
+        self._failure: Exception | None = None
+        affordable = self._store.budget_bytes // _BUDGET_BYTES_PER_CHANGE
+        self._waiting_max = min(WAITING_CHANGES_MAX, max(WAITING_CHANGES_MIN, affordable))
         self._changed: dict[bytes, bytes] = {}
-        self._changed_max = self._store.budget_bytes // 4096  # They take a tenth of the budget.
+        """The rows of the present step, by key hash."""
+        self._expected: dict[bytes, bytes] = {}
+        self._changes: list[bytes] = []
+        self._seals: list[_Seal] = []
+        """The seals of the present batch. Each ends the step that has its number."""
+        self._batches: Batches | None = None
+        self._seal_pages: list[int] = []
 
     def expect(self, leaf: shape.Leaf) -> None:
         """Note that the state map must hold the previous version of `leaf`'s key. Call it before `put`.
 
         `root` later raises StateDamaged if the map does not.
         """
-        before = None if leaf.prev_seq is None else (leaf.version - 1, leaf.prev_seq)
+        before = NO_VERSION if leaf.prev_seq is None else _pack_version(leaf.version - 1, leaf.prev_seq)
         self._expected.setdefault(place_of(self._ledger_id, leaf.table, leaf.key), before)
 
     def put(self, table_id: str, key: str, row: StateRow) -> None:
-        """Insert the row of a revision. Raises Malformed."""
-        packed = row.version.to_bytes(8, "big") + row.seq.to_bytes(8, "big") + row.leaf_hash
-        self._changed[place_of(self._ledger_id, table_id, key)] = packed
-        if len(self._changed) > self._changed_max:
-            self.root()
+        """Insert the row of a revision. Raises Malformed, and Mismatch like `root`."""
+        place = place_of(self._ledger_id, table_id, key)
+        self._changed[place] = place + _pack_version(row.version, row.seq) + row.leaf_hash
+        self._bound()
+
+    def put_packed(self, rows: Iterable[bytes]) -> None:
+        """Insert rows in the form that buckets have. Raises Mismatch like `root`."""
+        for row in rows:
+            self._changed[row[:HASH_SIZE_BYTES]] = row
+            self._bound()
+
+    def seal(self, seq: int, claimed: bytes) -> None:
+        """Note that block `seq` claims this root for the rows so far. Raises Mismatch like `root`."""
+        self._end_step()
+        self._seals.append((seq, claimed))
+        self._bound()
 
     def row(self, table_id: str, key: str) -> StateRow | None:
         """The row of a key as of the last `root`. Raises Malformed."""
-        place = place_of(self._ledger_id, table_id, key)
-        (_, tree), depth = self._top(), 0
-        while isinstance(tree, int):
-            _, children = _decode_node(self._store.read(tree))
-            tree = children[place[depth >> 3] >> (6 - depth % 8) & 3]
-            depth += 2
-        return next((_parsed(row) for row in _split(tree) if row.startswith(place)), None)
+        found = self._map.row(place_of(self._ledger_id, table_id, key), is_checked=False)
+        return None if found is None else _parsed(found)
 
     def checked_row(self, table_id: str, key: str) -> StateRow | None:
         """Like `row`, but raises StateDamaged unless the saved nodes above the row lead to the root."""
-        self._check(*self._top(), [place_of(self._ledger_id, table_id, key)], 0)
-        return self.row(table_id, key)
+        found = self._map.row(place_of(self._ledger_id, table_id, key), is_checked=True)
+        return None if found is None else _parsed(found)
 
     def buckets(self) -> Iterator[bytes]:
         """The rows of every non-empty bucket, in order, as of the last `root`."""
-        return self._buckets(self._top()[1])
+        return (rows for _, rows in self._map.parts(BUCKET_DEPTH_MAX))
+
+    def parts(self, depth_max: int) -> Iterator[tuple[int, bytes]]:
+        """As `ReplayedMap.parts`, as of the last `root`."""
+        return self._map.parts(depth_max)
 
     @property
     def rows(self) -> int:
         """The number of keys in the state map, as of the last call of `root()`."""
-        return sum(map(len, self.buckets())) // _ROW_SIZE_BYTES
+        return sum(map(len, self.buckets())) // ROW_SIZE_BYTES
 
     def restore(self, rows: bytes) -> None:
         """Load packed state map rows that an earlier run has saved. Raises Malformed."""
-        if len(rows) % _ROW_SIZE_BYTES:
+        if len(rows) % ROW_SIZE_BYTES:
             raise Malformed("rows of a replayed state map", found=f"{len(rows)} bytes")
-        self._changed.update((row[:_HASH_SIZE_BYTES], row[_HASH_SIZE_BYTES:]) for row in _split(rows))
+        self.put_packed(split_rows(rows))
         self.root()
 
     def root(self) -> bytes:
-        """The state root over all rows inserted so far."""
-        hashed, tree = self._top()
-        if self._changed:
-            rows = sorted(place + row for place, row in self._changed.items())
-            self._changed = {}
-            if self.is_resumed:
-                self._check(hashed, tree, rows, 0)
-            hashed, tree = self._insert(tree, rows, 0)
-            self._store.write(self._top_page, _encode((hashed, tree)))
-        return hashed
+        """The state root over all rows inserted so far. Raises Mismatch for the first wrong seal."""
+        if self._failure is not None:
+            raise self._failure
+        # An interrupted descent has lost seals, so no later one may succeed.
+        self._failure = StateDamaged("an update of the replayed state map was interrupted")
+        root = self._map.root
+        for batch, (timeline, seals) in enumerate(self._descend()):
+            for number, (seq, claimed) in enumerate(seals):
+                if (root := timeline.get(step_of(batch, number), root)) != claimed:
+                    self._on_wrong_seal(seq, root, claimed)
+            root = last_of(timeline, root)
+        self._failure = None
+        return root
 
-    def _top(self) -> tuple[bytes, _Subtree]:
-        return _decode_top(self._store.read(self._top_page))
+    def _refuse(self, seq: int, computed: bytes, claimed: bytes) -> None:
+        self._failure = Mismatch(f"block {seq}: state root", expected=computed.hex(), found=claimed.hex())
+        raise self._failure
 
-    def _check(self, hashed: bytes, tree: _Subtree, rows: list[bytes], depth: int) -> None:
-        """Raise StateDamaged if the saved nodes that `rows` will change are corrupt.
+    def _end_step(self) -> None:
+        step, expected = step_of(len(self._seal_pages), len(self._seals)), self._expected.pop
+        self._changes += [row + step + expected(place, b"") for place, row in self._changed.items()]
+        self._changed = {}
 
-        The subtree must have the hash `hashed`, and its buckets the versions that `expect` recorded.
-        """
-        if isinstance(tree, int):
-            hashes, children = _decode_node(self._store.read(tree))
-            if sha256(b"\x03" + b"".join(hashes)).digest() != hashed:
-                raise StateDamaged("a saved node contradicts the state root")
-            for at, quarter in _quarters(rows, depth).items():
-                self._check(hashes[at], children[at], quarter, depth + 2)
+    def _bound(self) -> None:
+        if len(self._changed) + len(self._changes) + len(self._seals) < self._waiting_max:
             return
-        if _bucket(tree, depth) != hashed:
-            raise StateDamaged("a saved bucket contradicts the state root")
-        saved = {row[:_HASH_SIZE_BYTES]: row for row in _split(tree)}
-        for place in (row[:_HASH_SIZE_BYTES] for row in rows):
-            found = _parsed(saved[place])[:2] if place in saved else None
-            if self._expected.pop(place, found) != found:
-                raise StateDamaged("a key's saved version contradicts the state root")
-
-    def _insert(self, tree: _Subtree, rows: list[bytes], depth: int) -> tuple[bytes, _Subtree]:
-        """Insert sorted rows. Returns the new hash and subtree."""
-        if isinstance(tree, int):
-            hashes, children = _decode_node(self._store.read(tree))
+        if self._batches is None and self._map.takes_batches:
+            self._batches = Batches(self._store.scratch, self._waiting_max)
+        if self._batches is None:
+            self.root()
         else:
-            bucket = _merged(tree, rows)
-            if len(bucket) <= BUCKET_ROWS_MAX * _ROW_SIZE_BYTES:
-                return _bucket(bucket, depth), bucket
-            rows = _split(bucket)
-            tree, hashes, children = self._store.add(b""), [_EMPTY] * 4, [b"", b"", b"", b""]
-        for at, quarter in _quarters(rows, depth).items():
-            hashes[at], children[at] = self._insert(children[at], quarter, depth + 2)
-        self._store.write(tree, _encode((hashes, children)))
-        return sha256(b"\x03" + b"".join(hashes)).digest(), tree
+            self._end_batch(self._batches)
 
-    def _buckets(self, tree: _Subtree) -> Iterator[bytes]:
-        if isinstance(tree, int):
-            for child in _decode_node(self._store.read(tree))[1]:
-                yield from self._buckets(child)
-        elif tree:
-            yield tree
+    def _end_batch(self, batches: Batches) -> None:
+        self._end_step()
+        seals = batches.store.add(msgspec.msgpack.encode(self._seals))
+        batches.add(self._changes)
+        self._seal_pages.append(seals)
+        self._changes, self._seals = [], []
+
+    def _descend(self) -> Iterator[tuple[Timeline, list[_Seal]]]:
+        """Insert all that waits. Yields the timeline of the root and the seals, for each batch."""
+        if (batches := self._batches) is None:
+            self._end_step()
+            yield self._map.insert(self._changes), self._seals
+        else:
+            self._end_batch(batches)
+            seals = map(_decode_seals, map(batches.store.read, self._seal_pages))
+            yield from zip(self._map.insert_batches(batches), seals, strict=True)
+        self._changes, self._seals, self._batches, self._seal_pages = [], [], None, []

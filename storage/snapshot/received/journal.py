@@ -19,7 +19,7 @@ from storage.check.fsck.indexes import check_indexes
 from storage.check.fsck.journal import CheckedJournal, JournalCheck
 from storage.check.fsck.records import check_sent_records
 from storage.check.fsck.scratch import ScratchRows, scratch_rows
-from storage.check.fsck.state import ReplayedMap
+from storage.check.fsck.unsealed import UnsealedRows
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under
 from storage.journal.blocks import decode_leaf
@@ -27,8 +27,11 @@ from storage.ledger_state import LedgerState, stored_blocks
 from storage.snapshot.received.indexes import update_indexes
 from storage.snapshot.received.rows import Refusal, refusing_damage
 from storage.statemap.nodes import NodeCache
-from storage.statemap.state_map import SealedRows, StateMap
+from storage.statemap.state_map import StateMap
 from storage.statemap.tree import StateTree
+
+_CACHE_SIZE_BYTES = 16 << 20
+"""The cache of a continued map. Keys are hashed, so a larger cache would not help a large ledger."""
 
 
 def check_shared_rows(received: Engine, ledgers: Container[str]) -> None:
@@ -86,7 +89,7 @@ def check_continued(
     return missing
 
 
-class _ContinuedState(ReplayedMap):
+class _ContinuedState(UnsealedRows):
     """Computes the state map of the snapshot's ledger `found` by replaying new blocks onto this node's map.
 
     Each seal's rows are written to the database `received`, which limits memory use.
@@ -100,7 +103,9 @@ class _ContinuedState(ReplayedMap):
         scratch: ScratchRows,
         tree: StateTree | None = None,
     ) -> None:
-        super().__init__(found.row, scratch, received, tree)
+        super().__init__(found.row.id, scratch)
+        self._cache = NodeCache(_CACHE_SIZE_BYTES)
+        self._map = StateMap(received, found.number, self._cache, tree)
         self._received = received
         self._report = report
         self._found = found
@@ -114,12 +119,12 @@ class _ContinuedState(ReplayedMap):
                 leaf = decode_leaf(encoded)
                 self.put(leaf.table, leaf.key, leaf.version, seq, leaf_hash(encoded))
 
-    def _write(self, sealed: SealedRows) -> None:
-        sealed.add_to(batch := self._received.batch())
-        self._received.write(batch)
-
     def seal(self, where: str, header: Header, size: int, root: bytes) -> None:
-        self._apply_unsealed()
+        for part in self.take():
+            self._map.stage(part)
+            self._map.seal().add_to(batch := self._received.batch())
+            self._received.write(batch)
+            self._cache.evict()
         if header.state_root != self._map.root.hex():
             self._report.add(where, f"state_root is {header.state_root}, not {self._map.root.hex()}")
         self._newest = rows.Sealed(size, root, self._map.root)

@@ -76,7 +76,11 @@ def test_a_sound_store_is_read_in_order_also_with_buckets_on_disk(stopped, monke
     assert sum(map(kinds.count, (b"C", b"D", b"P"))) < BLOCKS // 10
 
 
-def test_a_full_temporary_disk_is_not_called_damage(stopped, monkeypatch):
+@pytest.mark.parametrize(
+    "bound", ["storage.limits.SEAL_STAGED_ROWS_MAX", f"{fsck_state.__name__}._CACHE_SIZE_BYTES"]
+)
+def test_a_full_temporary_disk_is_not_called_damage(stopped, monkeypatch, bound):
+    monkeypatch.setattr(bound, 8)
     connect = sqlite3.connect
 
     class Small(sqlite3.Connection):
@@ -85,7 +89,7 @@ def test_a_full_temporary_disk_is_not_called_damage(stopped, monkeypatch):
             return super().executemany(*arguments)
 
     monkeypatch.setattr(sqlite3, "connect", lambda *given, **named: connect(*given, **named, factory=Small))
-    with pytest.raises(OSError, match="is full: set TMPDIR"):
+    with pytest.raises(OSError, match=r"is full[:;] set TMPDIR"):
         fsck.check(stopped)
 
 

@@ -14,7 +14,7 @@ from stele.verify.state_map import StateRow, verify_state
 from storage import keys
 from storage.apply import seal as sealing
 from storage.check import fsck
-from storage.check.fsck import state as fsck_state
+from storage.check.fsck import unsealed
 from storage.database import directory
 from storage.database.disk import Disk
 from storage.database.engine import Engine
@@ -225,7 +225,7 @@ def test_a_start_finds_a_stray_row_above_the_buckets(replica: Replica) -> None:
 @pytest.mark.system
 def test_fsck_names_each_damaged_row(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sealing, "_packed", near)
-    monkeypatch.setattr(fsck_state, "key_hash", lambda *place: moved_near(key_hash(*place)))
+    monkeypatch.setattr(unsealed, "key_hash", lambda *place: moved_near(key_hash(*place)))
     driver = Driver(tmp_path / "store")
     driver.create("cars")
     driver.apply(driver.transact(*(driver.put("cars", f"k{n}", {}) for n in range(200))), driver.seal())
