@@ -3,6 +3,7 @@
 import random
 from itertools import count
 
+import msgspec
 import pytest
 
 from stele.audit import auditor, stored_tree
@@ -48,6 +49,47 @@ async def test_a_wrong_seal_in_the_copy_is_not_blamed_on_the_cluster(tmp_path):
         file.writelines(log.journal.export(size)[1:])
     with pytest.raises(Mismatch, match=f"own copy.*{fault}"):
         await audited(served(log), tmp_path)
+
+
+async def test_a_wrong_seal_is_named_before_a_later_checkpoint_that_differs(tmp_path):
+    log, other = filled(2), filled(2)
+    fault = wrongly_sealed(log)
+    other.journal.seal(state_root=b"1" * 32)
+    other.put("later", {})
+    with pytest.raises(VerificationFailed, match=fault):
+        await audited(served(log, signed=other), tmp_path)
+
+
+async def test_a_wrong_map_of_an_interrupted_run_is_not_blamed_on_the_cluster(tmp_path, monkeypatch):
+    log, save = filled(5), Auditor._save
+
+    def interrupted(self):
+        if self._chain.next_seq == 7:
+            self._chain.settle()
+            empty_map = msgspec.msgpack.encode((bytes(32), b""))
+            self._store.write(self._store.extents["state"].pages[0], empty_map)
+            save(self)
+            self._incoming.close()
+            raise InterruptedError
+
+    with monkeypatch.context() as patch:
+        patch.setattr(auditor, "_SAVE_EVERY_S", 0)
+        patch.setattr(Auditor, "_save", interrupted)
+        with pytest.raises(InterruptedError):
+            await audited(served(log), tmp_path)
+    with pytest.raises(Mismatch, match=r"own copy.*block 6: state root"):
+        await audited(served(log), tmp_path)
+
+
+async def test_an_empty_copy_that_is_a_link_stays_one(tmp_path):
+    log, folder, target = filled(2), tmp_path / "audit", tmp_path / "elsewhere"
+    await audited(served(log), tmp_path)
+    head = (tmp_path / "journal.ndjson").read_bytes().splitlines(keepends=True)[0]
+    target.write_bytes(head)
+    folder.mkdir()
+    (folder / "journal.ndjson").symlink_to(target)
+    await audited(served(log), folder)
+    assert target.read_bytes() == head + blocks_of(log)
 
 
 async def test_the_first_download_becomes_the_copy(tmp_path, monkeypatch):

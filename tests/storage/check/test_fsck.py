@@ -13,8 +13,9 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from stele.format.block import parse_header
 from stele.format.note import checkpoint_text
-from storage import keys
+from storage import keys, rows
 from storage.check import fsck
 from storage.check.fsck import scratch as fsck_scratch
 from storage.check.fsck import state as fsck_state
@@ -192,6 +193,19 @@ def test_the_finding_names_the_document_and_the_byte(stopped: Path) -> None:
     finally:
         store_row(stopped, key, value)
     assert "document 'k7' of 'cars@1', version 5" in finding.where
+
+
+def test_a_wrong_state_root_is_named(stopped: Path) -> None:
+    key, value = next(row for row in rows_of(stopped, b"B") if b'"kind":"seal"' in row[1])
+    header = parse_header(rows.decode_block(value).header)
+    right, wrong = header.state_root or "", "0" * 64
+    store_row(stopped, key, value.replace(right.encode(), wrong.encode()))
+    try:
+        findings = fsck.check(stopped).findings
+    finally:
+        store_row(stopped, key, value)
+    where = f"ledger {LEDGER!r} block {header.seq} header"
+    assert (where, f"state_root is {wrong}, but {right} was computed") in findings
 
 
 def test_the_wrong_bucket_is_named(stopped: Path) -> None:
