@@ -114,6 +114,7 @@ def _verify(store: Store, info: LedgerInfo, signed: Signed, progress: Progress) 
             root = verifier.root()
         if done % PROGRESS_EVERY_BLOCKS == 0 or done == info.size:
             progress(f"{info.name}: verifier", done, info.size)
+    verifier.settle()
     if root != signed_root:
         raise Mismatch(f"root of the first {signed_size} blocks", expected=signed_root, found=root)
     verifier.finish()

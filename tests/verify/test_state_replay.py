@@ -163,7 +163,13 @@ def wrongly_sealed():
     return journal
 
 
+def cut_off(lines):
+    yield from lines[:-1]
+    raise ConnectionError
+
+
 LATER_FAULTS = {
+    "broken connection": cut_off,
     "none": lambda lines: lines,
     "altered block": lambda lines: [*lines[:-2], lines[-2].replace(b'"c"', b'"d"'), lines[-1]],
     "unknown form": lambda lines: [*lines[:-1], lines[-1].replace(b'"seal"', b'"newer"')],
@@ -176,6 +182,15 @@ LATER_FAULTS = {
 def test_the_earliest_wrong_block_is_named(fault):
     with pytest.raises(Mismatch, match="block 3: state root"):
         verify_export(fault(wrongly_sealed().export()), VERIFIER)
+
+
+def test_a_full_disk_does_not_hide_a_later_fault(monkeypatch):
+    def full(*_):
+        raise OSError("no space")
+
+    monkeypatch.setattr(state_tree.ReplayedMap, "insert", full)
+    with pytest.raises(Mismatch, match="block 6: "):
+        verify_export(LATER_FAULTS["altered block"](wrongly_sealed().export()), VERIFIER)
 
 
 def test_seals_are_deferred_only_on_request():

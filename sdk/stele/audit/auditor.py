@@ -24,7 +24,7 @@ from stele.client import Ledger, Rollback, SignedCheckpoint, VerificationFailed
 from stele.client.errors import NotFound
 from stele.common.observer import log_warning
 from stele.journal.spilled_store import spilled_store
-from stele.verify.chain import Chain
+from stele.verify.chain import Chain, settling
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import Incomplete, Mismatch, UnknownForm, Unsigned, VerificationError, checking
 from stele.verify.index_roots import NO_ROOTS, RootCounts
@@ -185,7 +185,7 @@ class Auditor:
             known = None if note is None else self._opened(note)
         if known is not None and known.size <= self._chain.next_seq:
             raise StateDamaged("the saved state is newer than the copy's checkpoint")
-        with self._chain.settling():
+        with settling(self._chain.settle):
             for line in self._copy.blocks(self._offset_bytes):
                 self._append(line)
                 if known is not None and self._chain.next_seq == known.size:
@@ -388,7 +388,7 @@ class Auditor:
         signed = _Signed(kept, newest, self._opened)
         try:
             async with aclosing(kept):
-                with self._chain.settling():
+                with settling(self._chain.settle):
                     await self._read(signed, self._incoming, progress)
             try:
                 late = await self._check_missing()

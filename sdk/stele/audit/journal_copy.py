@@ -17,6 +17,7 @@ import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import BinaryIO
 
 import msgspec
 
@@ -188,7 +189,8 @@ class JournalCopy:
                     os.fsync(file.fileno())
                 put_in_place(self._incoming, self._journal)
             else:
-                _append(self._incoming, incoming.begin_bytes, self._journal)
+                with self._journal.open("ab") as file:
+                    _copy(self._incoming, incoming.begin_bytes, file)
             self.stamp = self._stamp() if is_untouched else None
             write_private(self._note, note.encode())
             # Written last, so that a crash cannot make the count of withheld contents too low.
@@ -204,13 +206,11 @@ class JournalCopy:
         number = sum(1 for _ in self.directory.glob("evidence-*.note"))
         evidence = self.directory / f"evidence-{number}.ndjson"
         with _writing(evidence):
-            if incoming.begin_bytes:
-                write_private(evidence, b"")
-                _append(self._incoming, incoming.begin_bytes, evidence)
-                self._incoming.unlink()
-            else:
-                os.replace(self._incoming, evidence)
+            os.replace(self._incoming, evidence)
             write_private(evidence.with_suffix(".note"), note.encode())
+            if incoming.begin_bytes:
+                with replacing(evidence, mode=0o600) as file:
+                    _copy(evidence, incoming.begin_bytes, file)
         return evidence
 
     def _check_head(self, head: CopyHead) -> bytes:
@@ -285,12 +285,12 @@ def _writing(path: Path) -> Iterator[None]:
         raise CopyDamaged(f"cannot write {path}: {error.strerror or error}") from error
 
 
-def _append(source: Path, offset_bytes: int, target: Path) -> None:
-    with source.open("rb") as read, target.open("ab") as file:
-        read.seek(offset_bytes)
-        shutil.copyfileobj(read, file)
-        file.flush()
-        os.fsync(file.fileno())
+def _copy(source: Path, offset_bytes: int, target: BinaryIO) -> None:
+    with source.open("rb") as file:
+        file.seek(offset_bytes)
+        shutil.copyfileobj(file, target)
+    target.flush()
+    os.fsync(target.fileno())
 
 
 def _lines(path: Path, offset_bytes: int) -> Iterator[bytes]:

@@ -24,6 +24,7 @@ from stele.verify.store import StateDamaged
 _SUMMARY_PAGE, _DIGEST_PAGE = -1, -2
 _ROWS_SCHEMA = "CREATE TABLE IF NOT EXISTS rows (owner, key, checksum, row, PRIMARY KEY (owner, key))"
 _QUEUE_SCHEMA = "CREATE TEMP TABLE IF NOT EXISTS queue (owner, key, row)"
+_QUEUED = "the keys of a provable index"
 _SORTED_ROWS_MAX = 4_096
 
 
@@ -122,7 +123,7 @@ class StateFile(SpilledPages):
     def queue_rows(self, owner: str, rows: Mapping[str, bytes | None]) -> None:
         """Like `write_rows`, but the rows only wait in a temporary file for `write_queued`."""
         queued = ((owner, key, row) for key, row in rows.items())
-        with file_errors("the keys of a provable index"):
+        with file_errors(_QUEUED):
             self._database.execute(_QUEUE_SCHEMA)
             self._database.executemany("INSERT INTO queue VALUES (?, ?, ?)", queued)
 
@@ -130,7 +131,7 @@ class StateFile(SpilledPages):
         """Write an owner's queued rows in the order of their keys, which writes each page only once."""
         # Beside MAX, SQLite takes the other columns from the same row.
         newest = "SELECT key, row, MAX(rowid) FROM queue WHERE owner = ? GROUP BY key ORDER BY key"
-        with self._errors():
+        with file_errors(_QUEUED):
             found = self._database.execute(newest, (owner,))
             while some := found.fetchmany(_SORTED_ROWS_MAX):
                 self.write_rows(owner, {key: row for key, row, _ in some})

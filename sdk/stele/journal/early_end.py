@@ -32,7 +32,7 @@ from stele.rules.errors import RuleBroken
 from stele.rules.holds import conceal, is_replaced
 from stele.rules.table import Table, TableEntry
 from stele.verify import shape
-from stele.verify.chain import Chain
+from stele.verify.chain import Chain, settling
 from stele.verify.errors import VerificationError
 
 _encode = msgspec.json.Encoder(order="sorted").encode
@@ -197,7 +197,7 @@ class EarlyEnd:
         try:
             with (
                 observer.progress("verifying the end", "blocks", total=self._last.seq) as bar,
-                chain.settling(),
+                settling(chain.settle),
             ):
                 for seq, line in enumerate(self.lines(self._read())):
                     chain.append(line)

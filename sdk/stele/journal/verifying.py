@@ -22,6 +22,7 @@ from stele.encryption import Identities
 from stele.journal.index_workers import IndexWorkers
 from stele.journal.spilled_store import spilled_store
 from stele.load.sources import Source, opened
+from stele.verify.chain import settling
 from stele.verify.contents import rereading
 from stele.verify.errors import Incomplete, OtherKeys, checking
 from stele.verify.export import ExportReport, ExportVerifier, verify_export
@@ -77,7 +78,7 @@ def _verified(
         new_replay=workers.new_replay,
         defers_seals=True,
     )
-    with observer.progress("verifying", "blocks", total=head.to_seq) as bar:
+    with observer.progress("verifying", "blocks", total=head.to_seq) as bar, settling(verifier.settle):
         verifier.feed(first)
         for number, line in enumerate(lines, start=1):
             verifier.feed(line)

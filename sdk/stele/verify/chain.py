@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from functools import partial
 from hashlib import sha256
 
@@ -137,23 +137,13 @@ class Chain:
         try:
             self._append(line)
         except VerificationError:
-            self.settle()  # A wrong seal is the earlier fault.
+            _settle_before_error(self.settle)
             raise
 
     def settle(self) -> None:
         """Check the state roots that were deferred. Raises Mismatch for the first wrong one."""
         if self.state is not None and self._defers_seals:
             self.state.root()
-
-    @contextmanager
-    def settling(self) -> Iterator[None]:
-        """Call `settle` at the end of the context, and before a VerificationError leaves it."""
-        try:
-            yield
-        except VerificationError:
-            self.settle()
-            raise
-        self.settle()
 
     def _append(self, line: bytes) -> None:
         seq = self.next_seq
@@ -316,6 +306,23 @@ class Chain:
         if self.history is not None:
             self.lifetimes.append(block, at_us)
         return colons
+
+
+@contextmanager
+def settling(settle: Callable[[], None]) -> Iterator[None]:
+    """Check the deferred seals at the end of the context, also if an error ends it."""
+    try:
+        yield
+    except Exception:
+        _settle_before_error(settle)
+        raise
+    settle()
+
+
+def _settle_before_error(settle: Callable[[], None]) -> None:
+    """A wrong seal is an earlier fault than the present error. But a full disk must not hide that error."""
+    with suppress(OSError):
+        settle()
 
 
 def _check_previous(leaf: shape.Leaf, seq: int) -> None:

@@ -12,7 +12,7 @@ from stele.format.errors import FormatError
 from stele.format.names import check_ledger_name
 from stele.format.structures import work_out_structures
 from stele.verify import shape
-from stele.verify.chain import Chain
+from stele.verify.chain import Chain, settling
 from stele.verify.checkpoint import Checkpoint, Trust, parse_checkpoint, policy_of
 from stele.verify.contents import Reread, rereading
 from stele.verify.corrections import Corrections
@@ -120,11 +120,12 @@ def verify_export(
         store=store,
         defers_seals=True,
     )
-    for line in lines:
-        verifier.feed(line)
-        done = verifier.blocks_done
-        if progress is not None and done and (done % PROGRESS_EVERY_BLOCKS == 0 or done == verifier.blocks):
-            progress(done, verifier.blocks)
+    with settling(verifier.settle):
+        for line in lines:
+            verifier.feed(line)
+            done = verifier.blocks_done
+            if progress and done and (done % PROGRESS_EVERY_BLOCKS == 0 or done == verifier.blocks):
+                progress(done, verifier.blocks)
     return verifier.finish()
 
 
@@ -218,7 +219,7 @@ class ExportVerifier:
             return
         start, chain, _ = self._begun
         if chain.next_seq == start.to:
-            chain.settle()
+            self.settle()
             raise Malformed(f"the export continues after its last block, {start.to - 1}")
         if self.unknown is None:
             try:
@@ -232,12 +233,17 @@ class ExportVerifier:
         except VerificationError as error:
             raise Malformed(f"{self.unknown}; block {chain.next_seq}: {error}") from None
 
+    def settle(self) -> None:
+        """Check the seals that `defers_seals` has left so far, as `finish` does. Raises Mismatch."""
+        if self._begun is not None:
+            self._begun[1].settle()
+
     def finish(self) -> ExportReport:
         """Check that nothing is missing, and return the result. Raises VerificationError."""
         if self._begun is None:
             raise Incomplete("the export is empty")
         start, chain, signed = self._begun
-        chain.settle()
+        self.settle()
         if self.blocks_done < self.blocks:
             raise Incomplete("blocks of the export", expected=self.blocks, found=self.blocks_done)
         if start.to == start.size and chain.erasures.awaited and self.unknown is None:
@@ -274,7 +280,7 @@ class ExportVerifier:
         hashes = {each.erased_by: each.block_hash for each in late}
         end = max(hashes) + 1
         found = []
-        with chain.settling():
+        with settling(chain.settle):
             for line in rereading(export)(chain.next_seq, end):
                 seq = chain.next_seq
                 chain.append(line)

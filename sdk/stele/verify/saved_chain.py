@@ -116,6 +116,7 @@ def saved(chain: Chain, marked: Mark) -> Iterator[bytes]:
     Get `marked` from `mark`, append exactly one seal block, and then call this. Raises Malformed if more
     blocks were appended, or if `chain` was created with `history=False`.
     """
+    chain.settle()
     head = head_of(chain, marked, with_keys=True)
     if chain.history is None or chain.state is None:
         raise AssertionError("head_of refuses a chain without history")
