@@ -114,12 +114,10 @@ class SnapshotStreams:
         self._pinned = self.snapshot = None
 
     def may_send(self, stream: SnapshotStream) -> bool:
-        """Whether a snapshot chunk or probe may be sent now, without waiting for the next heartbeat."""
+        """Whether a snapshot chunk may be sent now, without waiting for the next heartbeat."""
         snapshot = self.snapshot
-        if snapshot is None:
+        if snapshot is None or stream.probing:
             return False
-        if stream.digest != snapshot.digest or stream.probing:
-            return not stream.probe_out
         in_flight_size_bytes = stream.next_offset - stream.acknowledged
         window_size_bytes = limits.SNAPSHOT_CHUNKS_IN_FLIGHT_MAX * limits.SNAPSHOT_CHUNK_SIZE_BYTES
         return (
@@ -142,7 +140,7 @@ class SnapshotStreams:
             outbox.put(peer_id, InstallSnapshot(term, snapshot, stream.next_offset, 0, b""))
         first_offset = stream.next_offset
         try:
-            while not stream.probing and self.may_send(stream):
+            while self.may_send(stream):
                 data = self._source.read(stream.next_offset, limits.SNAPSHOT_CHUNK_SIZE_BYTES)
                 chunk = InstallSnapshot(term, snapshot, stream.next_offset, zlib.crc32(data), data)
                 outbox.put(peer_id, chunk)
