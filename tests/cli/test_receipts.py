@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 from collections.abc import Iterator
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from stele.audit.auditor import Auditor
 from stele.audit.journal_copy import Incoming
 from stele.verify.note import VerifierKey
 from tests.cli.conftest import Stele
@@ -136,6 +138,21 @@ def test_a_policy_that_is_not_fulfilled(stele: Stele, filled: str, policy: Path,
     broken = tmp_path / "broken.policy"
     broken.write_text("quorum nobody\n", encoding="utf-8")
     assert "line 1" in stele("verify", tmp_path / "r.json", "--policy", broken).err
+
+
+def test_ctrl_c_stops_a_replay_and_leaves_no_damage(
+    stele: Stele, filled: str, policy: Path, tmp_path: Path, monkeypatch
+) -> None:
+    audit, read = ("audit", filled, "--copy", tmp_path / "copy", "--policy", policy), []
+    assert stele(*audit).code == 0
+    with monkeypatch.context() as patch:
+        patch.setattr(Auditor, "_append", lambda *_: read.append(asyncio.current_task().cancel()))
+        with pytest.raises(asyncio.CancelledError):
+            stele(*audit, "--from-start")
+    assert len(read) == 1
+    (tmp_path / "copy" / "state.sqlite").touch()
+    again = stele(*audit)
+    assert (again.code, "damaged" in again.err) == (0, False)
 
 
 def test_an_audit_writes_private_files(stele: Stele, filled: str, policy: Path, tmp_path: Path) -> None:

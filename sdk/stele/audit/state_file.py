@@ -146,7 +146,10 @@ class StateFile(SpilledPages):
 
     def summary(self) -> Summary | None:
         """The audit summary that `commit` last saved in this file, or None."""
-        if not self._path.exists() or (text := self.read(_SUMMARY_PAGE)) is None:
+        if not self._path.exists():
+            return None
+        self.write([])  # A run that has ended before its first save leaves no table.
+        if (text := self.read(_SUMMARY_PAGE)) is None:
             return None
         if sha256(text).digest() != self.read(_DIGEST_PAGE):
             raise StateDamaged(f"{self._path} is damaged")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any, NamedTuple
@@ -22,6 +23,7 @@ from stele.cli.verification import (
     warn_of_withheld,
 )
 from stele.client import CheckpointFile, ServerFailed, Unavailable
+from stele.common.observer import Meter
 
 KEEP_S = 600.0
 """Interval at which a continuous audit saves its progress."""
@@ -90,10 +92,17 @@ async def _audit(name: str, directory: Path, how: _How, session: Session) -> Non
         try:
             auditor = Auditor(ledger, ledger_id, guard.origin, guard.log, copy, own=how.replica)
             with progress_bar("replaying", "blocks") as bar:
-                auditor.replay(bar.update, from_start=how.from_start)
+                auditor.replay(partial(_show_or_stop, bar), from_start=how.from_start)
             await _follow_on(auditor, session, how.interval_s)
         finally:
             copy.close()
+
+
+def _show_or_stop(bar: Meter, blocks: int) -> None:
+    """Ctrl-C only cancels the task, which would not notice before the whole copy is replayed."""
+    if (task := asyncio.current_task()) is not None and task.cancelling():
+        raise asyncio.CancelledError
+    bar.update(blocks)
 
 
 async def _follow_on(auditor: Auditor, output: Output, interval_s: float | None) -> None:
