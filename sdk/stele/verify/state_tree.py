@@ -166,7 +166,8 @@ class ReplayedMap:
         return hashes, children
 
     def _children(self, page: int) -> list[_Subtree]:
-        return _decode_node(self._store.read(page))[1]
+        node: _Node = _decode_node(self._store.read(page))
+        return node[1]
 
     def _is_divided(self, tree: _Subtree, depth: int) -> bool:
         if depth == _RUN_DEPTH:
