@@ -62,7 +62,8 @@ class SpilledStore(Store):
     def __init__(self, file: SpilledPages, budget_bytes: int, scratch: Store | None = None) -> None:
         super().__init__(budget_bytes, scratch)
         self._file = file
-        self._free_bytes = budget_bytes - self.unpaged_bytes
+        # An eighth is left for the changes that wait for a descent of the state map.
+        self._free_bytes = budget_bytes - self.unpaged_bytes - budget_bytes // 8
         self._cached: OrderedDict[int, bytes] = OrderedDict()
         self._dirty: set[int] = set()
         self.checksums: Numbers = array("I")

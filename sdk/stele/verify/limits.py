@@ -54,7 +54,7 @@ SAVED_ROWS_PER_FRAME_MAX: Final = 16_384
 """The maximum number of keys or buckets in one chunk of a verification's saved state."""
 
 WAITING_CHANGES_MIN: Final = 1_000
-WAITING_CHANGES_MAX: Final = 50_000
+WAITING_CHANGES_MAX: Final = 25_000
 """The rows and seals of a replayed state map that wait in memory. The budget decides between both bounds."""
 
 BUCKET_DEPTH_MAX: Final = 256
