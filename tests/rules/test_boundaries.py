@@ -20,10 +20,10 @@ from stele.rules.declaration import Check, Condition, Declaration, Field, Refere
 from stele.rules.documents import rules_of
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken, Waiver
-from stele.rules.index_layout import INDEX_FIELD_LENGTH_MAX, IndexInvalid, key_value, parse_field
+from stele.rules.index_layout import INDEX_FIELD_LENGTH_MAX, IndexInvalid, key_value, layout_of, parse_field
 from stele.rules.keys import document_key
 from stele.rules.subtypes import LENGTH_MAX, SUBTYPES
-from stele.rules.table import Retention, Table, TableEntry
+from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from stele.rules.values import Unfit, is_stored, stored_value
 from tests.rules.test_documents import ONE, N, nested
 
@@ -205,3 +205,28 @@ def test_only_the_position_of_a_source_is_not_content():
 @pytest.mark.parametrize("retention", [None, Retention(0)])
 def test_without_retention_contents_can_be_erased_at_once(retention):
     assert Protection("t@1", retention).check_not_kept("k", 5, 4) == 0
+
+
+def test_a_catalogue_entry_omits_defaults_that_earlier_releases_would_refuse():
+    schema = Declaration((Field("INT", "n"),), (Check("c", N),), references=(Reference("r", (), "t"),))
+    index = IndexDefinition("i", 2, (), unique=False)
+    assert TableEntry(
+        "t", "active", indexes=(index,), retention=Retention(7), declaration=schema
+    ).encode() == (
+        b'{"declaration":{"checks":[{"condition":{"op":"field","path":["n"]},"name":"c"}],'
+        b'"fields":[{"name":"n","type":"INT"}],"references":[{"fields":[],"name":"r","table":"t"}]},'
+        b'"indexes":[{"created_seq":2,"fields":[],"name":"i","unique":false}],'
+        b'"name":"t","retention":{"keep_days":7},"state":"active"}'
+    )
+
+
+def test_columns_leave_out_documents_that_need_a_full_decoding():
+    payloads = [
+        b'{"a":{"b":1},"c":2}',
+        b'{"a":{"B":1},"c":2}',
+        b'{"$ion":{},"a":{"b":1},"c":2}',
+        b'{"a":1,"c":3}',
+    ]
+    found = layout_of(("a.b", "c"), None).columns(payloads)
+    assert found == ([[1, None, None, None], [2, None, None, 3]], [1, 2])
+    assert layout_of(('"a""b"',), None).columns(payloads[:2]) == ([[None, None]], [0, 1])

@@ -186,3 +186,17 @@ def test_a_place_and_a_root_are_whole_hashes(cut_place, cut_root):
 def test_a_lone_surrogate_has_no_place(table, key):
     with pytest.raises(Malformed, match="surrogate"):
         place_of("0" * 32, table, key)
+
+
+@pytest.mark.parametrize("levels", range(1, 10))
+def test_the_bitmap_of_empty_siblings_has_one_form(levels: int) -> None:
+    """The rows first differ on the last level, so the bitmaps have every number of unused bits."""
+    hashes = [(n % 4 << 256 - 2 * levels | n).to_bytes(32) for n in range(13)]
+    rows = {each: naive_map.row_tail(3, 9, each) for each in [*hashes, b"\xff" * 32]}
+    proof, root = naive_map.prove(rows, hashes[0]), naive_map.root(rows)
+    assert verify_state(proof, hashes[0], root) == StateRow(3, 9, hashes[0])
+    bits = base64.b64decode(proof.get("empty", "AA=="))
+    padded = [(int.from_bytes(bits) | 1 << at).to_bytes(len(bits)) for at in range(-3 * levels % 8)]
+    for wrong in (*padded, bits + b"\0", b"\0" + bits, bits[:-1], bytes(len(bits))):
+        with pytest.raises(Malformed, match="state proof: empty"):
+            verify_state(proof | {"empty": base64.b64encode(wrong).decode()}, hashes[0], root)

@@ -108,7 +108,7 @@ class Token:
     content_type: bytes = TST_INFO
     has_attributes: bool = True
     names_certificate: bool = True
-    named: Holder | None = None
+    named: tuple[Holder, ...] = ()
     parameters: bytes = PSS_PARAMETERS
     salt_size_bytes: int = 32
     nonce: bytes = b""
@@ -122,9 +122,8 @@ class Token:
         imprint = der(0x30, algorithm, der(4, hashlib.new(name, self.text.encode()).digest()))
         one, time = der(2, b"\1"), der(0x18, self.time.encode())
         content = der(0x30, one, oid("1.2.3"), imprint, one, time, self.accuracy, self.nonce)
-        named = der(
-            0x30, der(0x30, der(0x30, der(4, (self.named or self.signer).certificate.fingerprint(SHA256()))))
-        )
+        prints = [each.certificate.fingerprint(SHA256()) for each in self.named or (self.signer,)]
+        named = der(0x30, der(0x30, *[der(0x30, der(4, each)) for each in prints]))
         attributes = [
             attribute("3", self.content_type),
             attribute("4", der(4, hashlib.sha256(content).digest())),
@@ -186,7 +185,8 @@ INVALID = {
     "no attributes": Token(has_attributes=False),
     "signed as data": Token(content_type=oid("1.2.840.113549.1.7.1")),
     "certificate not named": Token(names_certificate=False),
-    "another certificate of its key": Token(named=certified("signer", 2, ISSUER, FOR_TIMESTAMPS)),
+    "another certificate of its key": Token(named=(certified("signer", 2, ISSUER, FOR_TIMESTAMPS),)),
+    "signer not named first": Token(named=(ISSUER, SIGNER)),
     "another checkpoint": Token(text="another"),
     "not granted": Token(status=2),
     "expired": Token(time="20230101000000Z"),
@@ -208,6 +208,15 @@ INVALID = {
 def test_an_invalid_token_is_refused(fault: str, is_pss: bool) -> None:
     with pytest.raises(InvalidTimestamp):
         verified(replace(INVALID[fault], is_pss=is_pss).encoded())
+
+
+@pytest.mark.parametrize("is_pss", [False, True])
+@pytest.mark.parametrize("usage", [0, 1], ids=["digital signature", "content commitment"])
+def test_a_token_may_name_its_chain_and_restrict_its_keys(usage: int, is_pss: bool) -> None:
+    signs, certifies = (x509.KeyUsage(*[at == bit for at in range(9)]) for bit in (usage, 5))
+    issuer = certified("issuer", 1, ROOT, IS_CA, certifies)
+    signer = certified("signer", 2, issuer, FOR_TIMESTAMPS, signs)
+    assert verified(Token(is_pss, signer=signer, issuer=issuer, named=(signer, issuer)).encoded())
 
 
 TWIN = certified("twin", 2, ISSUER, FOR_TIMESTAMPS, serial=SIGNER.certificate.serial_number)
