@@ -25,6 +25,8 @@ from stele.rules.keys import document_key
 from stele.rules.subtypes import LENGTH_MAX, SUBTYPES
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from stele.rules.values import Unfit, is_stored, stored_value
+from stele.verify.limits import INDEX_KEY_SIZE_BYTES_MAX
+from stele.verify.range_shape import KeyRange
 from tests.rules.test_documents import ONE, N, nested
 
 INT, TIME, SUM = Field("INT", "n", not_null=True), Field("TIMESTAMP"), Condition("sum", path=("xs",))
@@ -230,3 +232,9 @@ def test_columns_leave_out_documents_that_need_a_full_decoding():
     found = layout_of(("a.b", "c"), None).columns(payloads)
     assert found == ([[1, None, None, None], [2, None, None, 3]], [1, 2])
     assert layout_of(('"a""b"',), None).columns(payloads[:2]) == ([[None, None]], [0, 1])
+
+
+def test_a_long_bound_is_cut_to_whole_bytes_and_still_follows_the_longest_key():
+    key = b"k" * INDEX_KEY_SIZE_BYTES_MAX
+    cut = KeyRange.of(key + b"ab", key + b"cd")
+    assert (bytes.fromhex(cut.low), bytes.fromhex(cut.high)) == (key + b"a", key + b"c")

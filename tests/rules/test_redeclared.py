@@ -1,10 +1,13 @@
-"""A redeclared table keeps the subtypes, defaults and constraint notes that still apply."""
+"""A redeclared table keeps the properties that still apply, and cannot break a foreign key."""
 
 import pytest
 from msgspec.structs import replace
 
 from stele.rules.declaration import Declaration, Field, Reference
+from stele.rules.errors import RuleBroken
 from stele.rules.redeclaration import merged
+from stele.rules.references import References
+from stele.rules.table import TableEntry
 
 NOTES = "/* actions cc r */ /* deferred r */ /* key pk */ "
 PLAIN, OTHER = Field("INT", "a", not_null=True), Field("INT", "b", not_null=True)
@@ -24,3 +27,20 @@ KEYED = Declaration((STORED,), primary_key=("a",), references=(Reference("r", ((
 def test_a_change_ends_only_its_own_properties(change, kept):
     given = replace(KEYED, **{"fields": (PLAIN, OTHER), **change})
     assert merged(given, KEYED) == replace(given, fields=(kept, *given.fields[1:]))
+
+
+def test_a_foreign_key_needs_a_target_with_its_key():
+    source = TableEntry("s", "active", declaration=KEYED)
+    target = TableEntry("t", "active", declaration=Declaration((PLAIN,), primary_key=("a",)))
+    retyped = replace(target, declaration=Declaration((replace(PLAIN, type="DATE"),), primary_key=("a",)))
+    dropped = replace(target, state="dropped")
+    for entries, after in (([target], source), ([source, target], target), ([target], dropped)):
+        References(entries).check_entry(after)
+    References([], is_whole=False).check_entry(source)
+    for known, after in (
+        *[(References(each), source) for each in ([], [dropped], [retyped], [replace(target, system=True)])],
+        (References([retyped], is_whole=False), source),
+        *[(References([source, target]), each) for each in (dropped, retyped)],
+    ):
+        with pytest.raises(RuleBroken):
+            known.check_entry(after)

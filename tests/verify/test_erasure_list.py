@@ -7,7 +7,16 @@ from stele.format.note import SigningKey, sign_note
 from stele.verify import erasure_list
 from stele.verify.erasure_list import RuleUnproved, verify_erasure_list
 from stele.verify.errors import Incomplete, Malformed, Mismatch
-from tests.typescript.vectors.builders import CARS, REMOVED, changed, claim, rewrite_last, sealed, written
+from tests.typescript.vectors.builders import (
+    CARS,
+    REMOVED,
+    block_claim,
+    changed,
+    claim,
+    rewrite_last,
+    sealed,
+    written,
+)
 from tests.verify.claims import ALL, encoded
 from tests.verify.journal import KEY, LEDGER
 from tests.verify.prover import Prover
@@ -15,9 +24,9 @@ from tests.verify.prover import Prover
 KEPT = {"table": CARS, "key": "other", "versions": [[0, 0]], "by": "retention"}
 
 
-def erasing(key=KEY, **header):
+def erasing(key=KEY, holds=(), **header):
     """A journal in which block 3 writes a document, block 4 is a seal, and block 5 erases the document."""
-    journal = written({}, retention={"keep_days": 7})
+    journal = written({}, **({"holds": holds} if holds else {"retention": {"keep_days": 7}}))
     journal.key = key
     journal.seal()
     journal.erase(CARS, "k", 0)
@@ -69,3 +78,21 @@ def test_forged_lists_are_refused():
             verify_erasure_list(encoded(lie), ALL)
     with pytest.raises(Malformed, match="repeated"):
         verify_erasure_list(b'{"kept":[],' + encoded(true)[1:], ALL)
+
+
+def test_a_block_of_the_catalogue_proves_a_retention_and_a_block_of_documents_does_not():
+    prover = erasing()
+    lists = [encoded(listed(prover) | {"rules": [block_claim(prover, seq)]}) for seq in (2, 3)]
+    assert "7 days" in verify_erasure_list(lists[0], ALL).rules[0]
+    for text in (lists[1], encoded(listed(prover) | {"rules": [block_claim(prover, 1)]})):
+        with pytest.raises(RuleUnproved):
+            verify_erasure_list(text, ALL)
+
+
+def test_a_hold_is_proved_only_for_its_table_and_key():
+    true = listed(erasing(holds=[{"id": 2, "by": "me", "reason": "audit", "key": "other"}]))
+    held = KEPT | {"by": "hold", "hold": 2}
+    assert verify_erasure_list(encoded(true | {"kept": [held]}), ALL).holds == ((CARS, 2),)
+    for lie in ({"hold": 1}, {"hold": 3}, {"key": "k"}, {"table": "cars@0"}, {"table": "cars@9"}):
+        with pytest.raises(RuleUnproved):
+            verify_erasure_list(encoded(true | {"kept": [held | lie]}), ALL)

@@ -4,16 +4,19 @@ import json
 import re
 import runpy
 from base64 import b64decode, b64encode
+from dataclasses import replace
 from functools import cache
 
+import msgspec
 import pytest
 
 from stele.verify import VerificationError, answer_rows, verify_receipt
-from stele.verify.answer import verify_answer
+from stele.verify.answer import TableRead, verify_answer
 from stele.verify.errors import InvalidPolicy, InvalidSignature, Malformed, Mismatch
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_proofs
+from tests.typescript.vectors.answers import RESULT
 from tests.typescript.vectors.forgeries import EVERYTHING, cosigned, forgeries, indexed, statement
 from tests.typescript.vectors.judge import CHECKS
 from tests.typescript.vectors.trust import TWO
@@ -93,3 +96,14 @@ def test_an_ml_dsa_cosignature_covers_only_a_checkpoint(origin, size):
     assert key.verify(f"log\n7\n{root}\n", signature) == 1
     with pytest.raises(InvalidSignature, match="only checkpoints"):
         key.verify(f"{origin}\n{size}\n{root}\n", signature)
+
+
+def test_an_answer_has_its_result_and_a_caveat_only_about_changes():
+    plain = verify_answer(cosigned().encode(), TrustPolicy.parse(TWO))
+    assert (plain.receipt.rows, plain.receipt.row_types) == (RESULT["rows"], RESULT["row_types"])
+    assert plain.caveat is None
+    receipt = msgspec.structs.replace(plain.receipt, statement="SELECT * FROM changes()")
+    caveats = {
+        replace(plain, receipt=receipt, tables=each).caveat for each in (None, (), (TableRead("t@1", 2),))
+    }
+    assert len(caveats - {None}) == 3

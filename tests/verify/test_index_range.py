@@ -85,9 +85,12 @@ def test_a_reader_who_demands_signatures_gets_only_rows_that_are_proved_to_be_ol
     case = placed(made, "")
     seq = case.nodes[0]["shown"][0]["place"]["header"]["seq"]
     assert len(verdict(case, [RequiredSigners("postings", keys, since_seq=seq + 1)])["rows"]) == 4
+    newest, unplaced = made.prover.size - 1, made.case("", case.request)
+    assert verdict(unplaced, [RequiredSigners("postings", keys, since_seq=newest + 1)])["rows"]
     for refused, since_seq in (
+        (unplaced, newest),
         (case, seq),
-        (made.case("", case.request), seq + 1),
+        (unplaced, seq + 1),
         (made.case("", request_of(ALL)), seq + 1),
     ):
         with pytest.raises(Unapproved):

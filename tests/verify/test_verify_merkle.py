@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stele.format import merkle
+from stele.verify.checkpoint import Checkpoint, verify_growth
 from stele.verify.errors import InvalidProof, Malformed, VerificationError
 from stele.verify.merkle import TreeBuilder, root_of, verify_consistency, verify_inclusion
 
@@ -109,3 +110,15 @@ def test_the_error_says_what_was_expected_and_found() -> None:
     assert caught.value.expected == hashes[0]
     assert caught.value.found == root_of(hashes)
     assert root_of(hashes).hex() in str(caught.value)
+
+
+def test_only_an_empty_log_grows_without_a_path() -> None:
+    empty, one, two = (Checkpoint("log", size, root_of(leaves(size))) for size in range(3))
+    for old, new, path in ((empty, one, []), (one, one, []), (one, two, leaves(2)[1:])):
+        verify_growth(old, new, path)
+    for old, new, path in ((one, two, []), (one, empty, []), (empty, one, leaves(1))):
+        with pytest.raises(InvalidProof):
+            verify_growth(old, new, path)
+    for wrong in (Checkpoint("log", 0, one.root), Checkpoint("a", 1, one.root), Checkpoint("z", 1, one.root)):
+        with pytest.raises(VerificationError):
+            verify_growth(empty, wrong, [])
