@@ -44,3 +44,18 @@ def test_a_foreign_key_needs_a_target_with_its_key():
     ):
         with pytest.raises(RuleBroken):
             known.check_entry(after)
+
+
+@pytest.mark.parametrize("name", ["a", "t", "z"])
+def test_a_foreign_key_takes_the_key_form_of_its_target(name):
+    text, reference = replace(PLAIN, type="STRING"), Reference("r", (("a",),), "t")
+    target = TableEntry("t", "active", declaration=Declaration((text,), primary_key=("a",)))
+    own_key = ("a",) if name == "t" else ()
+    source = TableEntry(name, "active", declaration=Declaration((text,), (), False, own_key, (reference,)))
+    known = References([] if name == "t" else [target])
+    known.check_entry(source)
+    assert known.referring(source, "k", {"a": "1%"}).targets == [("t", "1%25", reference)]
+    assert known.referring(source, "k", {"a": None}) is None
+    if name != "t":
+        with pytest.raises(RuleBroken):
+            References([]).check_entry(source)

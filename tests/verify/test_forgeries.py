@@ -10,18 +10,21 @@ from functools import cache
 import msgspec
 import pytest
 
-from stele.verify import VerificationError, answer_rows, verify_receipt
+from stele.verify import ProofVerifier, VerificationError, answer_rows, verify_receipt
 from stele.verify.answer import TableRead, verify_answer
-from stele.verify.errors import InvalidPolicy, InvalidSignature, Malformed, Mismatch
+from stele.verify.entry import Moment
+from stele.verify.errors import InvalidPolicy, InvalidProof, InvalidSignature, Malformed, Mismatch
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import verify_proofs
 from tests.typescript.vectors.answers import RESULT
+from tests.typescript.vectors.builders import sealed, written
 from tests.typescript.vectors.forgeries import EVERYTHING, cosigned, forgeries, indexed, statement
 from tests.typescript.vectors.judge import CHECKS
 from tests.typescript.vectors.trust import TWO
 from tests.vectors.test_vectors_receipts import EXAMPLE
 from tests.verify.claims import ALL, encoded
+from tests.verify.journal import LEDGER
 from tests.verify.range_prover import request_of
 from tests.verify.test_verify_cosignatures import ML_DSA
 
@@ -107,3 +110,12 @@ def test_an_answer_has_its_result_and_a_caveat_only_about_changes():
         replace(plain, receipt=receipt, tables=each).caveat for each in (None, (), (TableRead("t@1", 2),))
     }
     assert len(caveats - {None}) == 3
+
+
+def test_a_later_revision_shows_only_its_own_and_higher_versions_missing():
+    proof, verifier = sealed(written({}, {})).as_of("cars", "k", 2), ProofVerifier(ALL, LEDGER.hex())
+    del proof["document"]["revision"]  # Version 1, in block 3, remains as the successor.
+    for version in (1, 2):
+        assert verifier.revision(proof, "cars", "k", version, Moment(seq=2)).revision is None
+    with pytest.raises(InvalidProof):
+        verifier.revision(proof, "cars", "k", 0, Moment(seq=2))
