@@ -18,7 +18,7 @@ from tests.typescript.vectors.builders import (
     written,
 )
 from tests.verify.claims import ALL, encoded
-from tests.verify.journal import KEY, LEDGER
+from tests.verify.journal import KEY, LEDGER, Write
 from tests.verify.prover import Prover
 
 KEPT = {"table": CARS, "key": "other", "versions": [[0, 0]], "by": "retention"}
@@ -81,10 +81,14 @@ def test_forged_lists_are_refused():
 
 
 def test_a_block_of_the_catalogue_proves_a_retention_and_a_block_of_documents_does_not():
-    prover = erasing()
-    lists = [encoded(listed(prover) | {"rules": [block_claim(prover, seq)]}) for seq in (2, 3)]
-    assert "7 days" in verify_erasure_list(lists[0], ALL).rules[0]
-    for text in (lists[1], encoded(listed(prover) | {"rules": [block_claim(prover, 1)]})):
+    journal = erasing().journal
+    imitation = journal.append([Write(CARS, "cars", journal.blocks[2]["revisions"][0]["data"])])
+    prover = sealed(journal)
+    true, *lies = [
+        encoded(listed(prover) | {"rules": [block_claim(prover, seq)]}) for seq in (2, 1, imitation)
+    ]
+    assert "7 days" in verify_erasure_list(true, ALL).rules[0]
+    for text in lies:
         with pytest.raises(RuleUnproved):
             verify_erasure_list(text, ALL)
 
