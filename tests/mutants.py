@@ -29,8 +29,16 @@ from cosmic_ray.ast import ast_nodes
 from cosmic_ray.operators.provider import OperatorProvider
 
 ROOT = Path(__file__).resolve().parents[1]
+VERIFY_TESTS = """
+    tests/verify tests/rules tests/format tests/vectors tests/audit tests/storage/apply tests/storage/index
+    tests/query/test_declarations.py tests/query/test_redeclaration.py tests/query/test_postgres_checks.py
+    tests/query/test_index_values.py tests/query/test_totals.py tests/query/test_key_reading.py
+    tests/query/test_exact_values.py tests/node/api/test_proofs.py tests/node/api/test_erasures.py
+    tests/client/test_guard.py tests/client/test_complete_queries.py tests/client/test_proved_changes.py
+    tests/releases/test_old_imports.py tests/releases/test_recorded.py
+"""
 AREAS = {  # the number of mutants, the code, and the arguments of pytest
-    "verify": (150, "sdk/stele/verify sdk/stele/rules", "tests/verify tests/rules tests/format"),
+    "verify": (150, "sdk/stele/verify sdk/stele/rules", VERIFY_TESTS),
     "raft": (75, "consensus/raft", "tests/consensus"),
     "apply": (75, "storage/apply", "tests/storage tests/releases/test_undated_formats.py"),
 }
