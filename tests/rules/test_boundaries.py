@@ -1,7 +1,7 @@
 """Each limit of a schema, a value or a catalogue entry admits its last value, and refuses the next."""
 
 from base64 import b64encode
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 
 import pytest
@@ -22,6 +22,7 @@ from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken, Waiver
 from stele.rules.index_layout import INDEX_FIELD_LENGTH_MAX, IndexInvalid, key_value, layout_of, parse_field
 from stele.rules.keys import document_key
+from stele.rules.names import name_protection
 from stele.rules.subtypes import LENGTH_MAX, SUBTYPES
 from stele.rules.table import IndexDefinition, Retention, Table, TableEntry
 from stele.rules.values import Unfit, is_stored, stored_value
@@ -238,3 +239,41 @@ def test_a_long_bound_is_cut_to_whole_bytes_and_still_follows_the_longest_key():
     key = b"k" * INDEX_KEY_SIZE_BYTES_MAX
     cut = KeyRange.of(key + b"ab", key + b"cd")
     assert (bytes.fromhex(cut.low), bytes.fromhex(cut.high)) == (key + b"a", key + b"c")
+
+
+@pytest.mark.parametrize(
+    "condition",
+    [Condition("=", (N, ONE, ONE)), Condition("in", (N,)), Condition("=", (N, ONE), path=("n",))],
+)
+def test_a_term_has_only_the_operands_and_the_path_of_its_operator(condition):
+    with pytest.raises(RuleBroken):
+        checks(condition)
+
+
+def test_a_concealed_hold_with_an_unknown_term_is_refused():
+    plain = Hold(5, "by", "reason")
+    recorded, opening = holds.conceal(plain, "00"), holds.opening_of(plain, "00")
+    assert holds.open_hold(recorded, opening) == (plain, "00")
+    with pytest.raises(RuleBroken):
+        holds.open_hold(recorded, opening.replace(b"HOLD {", rb"HOLD {\"also\":1,"))
+
+
+@pytest.mark.parametrize(
+    "protection",
+    [
+        {"approvals": ERASE},
+        {"holds": (Hold(5, "by", "reason"),)},
+        {"write_once_seq": 2},
+        {"retention": Retention(1)},
+    ],
+)
+def test_each_protection_alone_reserves_the_name_of_a_table(protection):
+    assert name_protection(Table("t@1", TableEntry("t", "active")), 0, False) is None
+    assert name_protection(Table("t@1", TableEntry("t", "active", **protection)), 0, False) == ("t@1", None)
+
+
+def test_a_datetime_is_stored_in_utc_or_refused_before_the_year_1():
+    noon = datetime(2026, 3, 29, 12, tzinfo=timezone(timedelta(seconds=90)))
+    assert stored_value(TIME, noon) == "2026-03-29T11:58:30.000000Z"
+    with pytest.raises(Unfit):
+        stored_value(TIME, datetime(1, 1, 1, tzinfo=timezone(timedelta(hours=1))))
