@@ -7,12 +7,24 @@ import pytest
 from stele.format.index_keys import equal
 from stele.format.signed_write import Approvals
 from stele.verify import KeyRange, ProofVerifier, RangeRequest, RangeVerifier
+from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import parse_checkpoint, parse_checkpoint_text
-from stele.verify.errors import BrokenChain, Malformed, MalformedNote, OtherCosigners, TooFewCosigners
+from stele.verify.errors import (
+    BrokenChain,
+    InvalidProof,
+    Malformed,
+    MalformedNote,
+    OtherCosigners,
+    TooFewCosigners,
+    Unapproved,
+)
 from stele.verify.export import verify_export
+from stele.verify.merkle import verify_inclusion
 from stele.verify.note import VerifierKey
 from stele.verify.policy import TrustPolicy
+from stele.verify.receipt import verify_receipt
 from tests.storage.apply.signing import rule, signers
+from tests.verify.claims import encoded
 from tests.verify.journal import KEY, LEDGER, START_US, VERIFIER, Journal, Write
 from tests.verify.prover import Prover
 from tests.verify.range_cases import ALL, with_postings
@@ -88,3 +100,40 @@ def test_each_group_has_the_count_and_the_sum_of_its_rows():
     verifier.take(case.nodes[0] | {"hashes": "", "shown": shown})
     verifier.finish()
     assert verifier.groups == [{equal(["ann"]).low: (1, 7), equal(["eve"]).low: (3, 375)}]
+
+
+def test_the_rules_of_a_table_apply_to_every_page_of_a_history():
+    made, verifier = IndexedJournal(), ProofVerifier(VERIFIER, LEDGER.hex())
+    made.create("cars", None)
+    made.alter("cars", approvals=Approvals(made.journal.size, (rule("put", 1, signers("ada")),)))
+    made.put("cars", {"k": {}}), made.put("cars", {"k": None})
+    table_id, prover = made.ids["cars"], made.seal().prover
+    proof = prover.current("cars", "k")
+    deletion = verifier.current(proof, "cars", "k").revision
+    page = proof | {"document": {"older": prover._revisions(table_id, "k")[:1]}}
+    with pytest.raises(Unapproved):
+        verifier.older(page, table_id, "k", deletion)
+
+
+def test_the_receipt_of_a_block_needs_the_signatures_that_the_reader_requires():
+    journal = Journal()
+    seq = journal.append([Write(journal.create_table("cars"), "k", {})])
+    prover = Prover(journal)
+    receipt = encoded(prover.receipt("block", prover.block(seq), block=journal.blocks[seq]))
+    verify_receipt(receipt, VERIFIER)
+    with pytest.raises(Unapproved):
+        verify_receipt(
+            receipt, VERIFIER, signers=[RequiredSigners("cars", (signers("ada")[0].verifier_key(),))]
+        )
+
+
+def test_no_leaf_is_included_just_after_the_end_of_a_tree():
+    leaf = bytes(32)
+    verify_inclusion(leaf, 0, 1, [], leaf)
+    with pytest.raises(InvalidProof):
+        verify_inclusion(leaf, 1, 1, [], leaf)
+
+
+def test_a_policy_requires_no_cosigner_by_default():
+    policy = TrustPolicy.k_of_n(VERIFIER, [VerifierKey.parse(ED25519.verifier_key())])
+    assert parse_checkpoint(Journal().checkpoint(), policy).size == 1
