@@ -42,6 +42,7 @@ AREAS = {  # the number of mutants, the code, and the arguments of pytest
     "raft": (75, "consensus/raft", "tests/consensus"),
     "apply": (75, "storage/apply", "tests/storage tests/releases/test_undated_formats.py"),
 }
+SHARING_A_NODE = ("tests/client/", "tests/node/")
 PYTEST = ["-q", "-p", "no:cacheprovider", "-m", "not (system or extended or slow)"]
 # The first kind needs arguments. The second mostly tests whether Python has interned a value.
 UNUSED_OPERATORS = re.compile(r"Variable|_(Eq|NotEq|LtE?|GtE?)_Is|_Is(Not)?_(?!Is)")
@@ -150,6 +151,8 @@ class Trial:
     def pytest_collection_modifyitems(self, items):
         by_id = {each.nodeid: each for each in items}
         items[:] = [by_id[each] for each in self.tests if each in by_id]
+        # These modules create their ledgers on a shared node, so a second set-up would fail without a mutant.
+        items.sort(key=lambda each: each.location[0] if each.nodeid.startswith(SHARING_A_NODE) else "")
 
     def pytest_runtest_logstart(self, nodeid):
         Path("last-test").write_text(nodeid)
