@@ -81,6 +81,15 @@ def test_no_change_while_another_is_not_committed(tmp_path: Path) -> None:
     bench.core.changes.add_learner(NEWCOMER, second)
 
 
+def test_the_status_shows_a_change_until_it_is_committed(tmp_path):
+    bench = leading(tmp_path)
+    bench.core.changes.remove("n2", Outcome())
+    bench.ready()
+    assert bench.core.status().change_pending
+    commit(bench)
+    assert not bench.core.status().change_pending
+
+
 def test_only_a_leader_that_stays_changes_anything(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     with pytest.raises(NotLeader):
