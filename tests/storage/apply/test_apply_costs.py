@@ -128,3 +128,15 @@ def test_a_name_may_be_reused_by_thousands_of_tables(driver: Driver, monkeypatch
         tx, at = driver.random_bytes(16), driver.tick()
         committed(driver.one(Erase(LEDGER, table, "a", None, "x", tx, at, "tester")))
         assert counted.rows < 50
+
+
+def test_a_block_costs_one_change_and_one_more_for_each_revision(driver, monkeypatch):
+    monkeypatch.setattr(limits, "CONDITION_SCAN_ROWS_MAX", 1)
+    fill(driver, 10)
+    seen = last_seq(driver)
+    for _ in range(2):
+        committed(driver.one(driver.transact(*[driver.put("cars", f"other{n}", {}) for n in range(5)])))
+    for allowed in (6, 7):
+        monkeypatch.setattr(limits, "CONDITION_CHANGES_MAX", allowed)
+        write = driver.transact(driver.put("people", "a", {}), conditions=[unchanged("k")], read_seq=seen)
+        assert isinstance(driver.one(write), Committed) == (allowed == 7)
