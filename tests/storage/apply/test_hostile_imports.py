@@ -212,3 +212,40 @@ def test_no_block_has_the_transaction_id_of_an_earlier_one(earlier: int) -> None
     other.apply(SetLedger(LEDGER, deletion_protection=False), DropLedger(LEDGER))
     outcomes = other.apply(Import(LEDGER, (*blocks[:3], forged)), Import(LEDGER, tuple(blocks)))
     assert [isinstance(each, Committed) for each in outcomes] == [False, True]
+
+
+@pytest.mark.parametrize("change", [{"payload": b'{"n":2}'}, {"salt": bytes(32)}], ids=["payload", "salt"])
+def test_a_revision_has_the_content_that_its_leaf_commits_to(change):
+    source = Replica()
+    copy = Replica(source=source)
+    (written,) = source.apply(source.write(("a", {"n": 1})))
+    block = source.exported(written.seq)
+    revisions = (msgspec.structs.replace(block.revisions[0], **change),)
+    forged = msgspec.structs.replace(block, revisions=revisions)
+    outcomes = copy.apply(Import(LEDGER, (forged,)), Import(LEDGER, (block,)))
+    assert [isinstance(each, Committed) for each in outcomes] == [False, True]
+
+
+def test_an_erasure_without_its_approvals_is_invalid_and_not_to_be_retried():
+    source, guard = Replica(), rule("erase", 1, signers("alice"))
+    approvals = SetApprovals(
+        LEDGER, TABLE, (guard,), None, source.random.randbytes(16), 0, "tester", bytes(32)
+    )
+    source.apply(source.write(("a", {})), approvals)
+    copy = Replica(source=source)
+    information = erasure_information_bytes(
+        "mallory", Erasure("a", "x", copy.state.tables[TABLE].id, ((0, 0),))
+    )
+    header = header_bytes(
+        ledger=copy.state.row.id,
+        seq=copy.state.size,
+        prev=copy.state.head,
+        at_us=copy.state.last_at + 1,
+        tx=bytes(16),
+        information_hash=sha256(information).digest(),
+        revision_count=0,
+        revision_root=EMPTY_ROOT,
+        kind="erasure",
+    )
+    (outcome,) = copy.apply(Import(LEDGER, (ImportedBlock(header, information),)))
+    assert outcome.reason == "import-refused"
