@@ -33,7 +33,7 @@ class Bucket:
         self.requests, self.written, self.is_down = Counter(), Counter(), False
         self.refused, stores = 0, {}
         monkeypatch.setattr(
-            "stele.backup.destination.open_store", lambda url: stores.setdefault(url, MemoryStore())
+            "stele.backup.destination.open_store", lambda url, **_: stores.setdefault(url, MemoryStore())
         )
         for name in ("put", "get", "head", "list", "list_with_delimiter", "delete", "open_writer"):
             monkeypatch.setattr(obstore, name, self._counted(name, getattr(obstore, name)))
