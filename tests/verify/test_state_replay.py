@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from stele.verify import state_map, state_tree
+from stele.verify import state_replay, state_tree
 from stele.verify.chain import Chain
 from stele.verify.errors import Mismatch
 from stele.verify.export import ExportVerifier, verify_export
@@ -26,7 +26,7 @@ KEYS_FOR_BATCHES = 2_000
 
 @pytest.fixture(autouse=True)
 def small_batches(monkeypatch):
-    monkeypatch.setattr(state_map, "WAITING_CHANGES_MAX", WAITING)
+    monkeypatch.setattr(state_replay, "WAITING_CHANGES_MAX", WAITING)
 
 
 class Model:

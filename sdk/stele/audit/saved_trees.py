@@ -21,7 +21,7 @@ from stele.verify.chain import Chain
 from stele.verify.index_replay import IndexReplay, TreeChanges
 from stele.verify.index_roots import RootRevision
 from stele.verify.merkle import leaf_hash
-from stele.verify.state_map import StateReplay
+from stele.verify.state_replay import StateReplay
 from stele.verify.store import Map, StateDamaged, Store
 
 

@@ -26,7 +26,8 @@ from stele.verify.lifetimes import Lifetimes
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.replaced_puts import ReplacedPuts
-from stele.verify.state_map import StateReplay, StateRow
+from stele.verify.state_map import StateRow
+from stele.verify.state_replay import StateReplay
 from stele.verify.store import Map, Store
 from stele.verify.withheld import WithheldPlaces
 

@@ -19,11 +19,9 @@ from typing import Final, TypeAlias
 import msgspec
 
 from stele.verify.limits import BUCKET_ROWS_MAX
+from stele.verify.state_map import EMPTY, HASH_SIZE_BYTES, ROW_SIZE_BYTES, bucket_hash
 from stele.verify.store import StateDamaged, Store
 
-HASH_SIZE_BYTES: Final = 32
-ROW_SIZE_BYTES: Final = 80
-EMPTY: Final = bytes(HASH_SIZE_BYTES)
 NO_VERSION: Final = b"\xff" * 16
 """A change may end with the version and block of the row that it must replace, or with this for a new key."""
 
@@ -49,11 +47,6 @@ _decode_timeline = msgspec.msgpack.Decoder(list[tuple[bytes, bytes]]).decode
 def step_of(batch: int, number: int) -> bytes:
     """The step with this `number` in a batch, which has at most 65,536."""
     return batch.to_bytes(_BATCH_NUMBER_SIZE_BYTES) + number.to_bytes(2)
-
-
-def bucket_hash(rows: bytes, depth: int) -> bytes:
-    """The hash of a bucket at this depth; a node without rows is all zeros."""
-    return sha256(bytes([2, depth // 2]) + rows).digest() if rows else EMPTY
 
 
 def split_rows(rows: bytes) -> list[bytes]:

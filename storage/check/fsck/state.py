@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from stele.format.block import Header
 from stele.format.state_map import BITS_PER_LEVEL
 from stele.journal.spilled_store import SpilledPages, SpilledStore
-from stele.verify.state_map import StateReplay
+from stele.verify.state_replay import StateReplay
 from storage import keys, rows
 from storage.check.findings import FsckReport
 from storage.check.fsck.scratch import ScratchRows

@@ -33,7 +33,7 @@ def small_bounds(monkeypatch):
     monkeypatch.setattr(fsck_revisions, "COUNTS_IN_MEMORY_MAX", 16)
     monkeypatch.setattr(fsck_state, "_CACHE_SIZE_BYTES", 0)
     monkeypatch.setattr("storage.snapshot.received.journal._CACHE_SIZE_BYTES", 0)
-    monkeypatch.setattr("stele.verify.state_map.WAITING_CHANGES_MAX", 8)
+    monkeypatch.setattr("stele.verify.state_replay.WAITING_CHANGES_MAX", 8)
     monkeypatch.setattr(CacheSizes, "tiles_size_bytes", 0)
 
 
