@@ -10,16 +10,13 @@ from __future__ import annotations
 from functools import lru_cache
 from hashlib import sha256
 from importlib import import_module
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from msgspec import UnsetType
 
 from stele.verify import shape
 from stele.verify.errors import InvalidProof, Malformed
 from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX, TABLES_CACHED_MAX
-
-if TYPE_CHECKING:
-    from stele.verify.state_replay import StateReplay as StateReplay
 
 _HASH_BITS: Final = 256
 _LEDGER_ID_SIZE_BYTES: Final = 16
@@ -162,7 +159,7 @@ def _check_root(node: bytes, path: int, siblings: bytes, state_root: bytes) -> N
         raise InvalidProof("state proof: root", expected=state_root, found=node)
 
 
-def __getattr__(name: str) -> object:
+def __getattr__(name: str) -> Any:
     """Import `StateReplay` on first use, because the check of a receipt does not need it."""
     if name != "StateReplay":
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
