@@ -262,8 +262,11 @@ class Incoming:
             os.fsync(self._file.fileno())
 
     def add(self, line: bytes) -> None:
-        with _writing(self._path):
+        try:
             self._file.write(line + b"\n")
+        except OSError:
+            with _writing(self._path):  # Entering it for every block would be slow.
+                raise
 
     def blocks(self) -> Iterator[bytes]:
         """Iterate over the blocks in the staging file, each a line of JSON."""

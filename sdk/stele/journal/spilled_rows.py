@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import sqlite3
 from collections.abc import Mapping
 
 from stele.common.temporary_database import file_errors, temporary_database
 
 _WHAT = "the tree of a provable index"
+_UPSERT = "INSERT INTO rows VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET row = excluded.row"
 
 
 class SpilledRows:
@@ -20,8 +22,11 @@ class SpilledRows:
             self._database = temporary_database(self, "CREATE TABLE rows (key PRIMARY KEY, row)")
 
     def get(self, key: str) -> bytes | None:
-        with file_errors(_WHAT):
+        try:
             found = self._database.execute("SELECT row FROM rows WHERE key = ?", (key,)).fetchone()
+        except sqlite3.DatabaseError:
+            with file_errors(_WHAT):  # Entering it for every row would be slow.
+                raise
         return None if found is None else bytes(found[0])
 
     def update(self, rows: Mapping[str, bytes | None]) -> None:
@@ -29,4 +34,4 @@ class SpilledRows:
         written = sorted(each for each in rows.items() if each[1] is not None)
         with file_errors(_WHAT):
             self._database.executemany("DELETE FROM rows WHERE key = ?", deleted)
-            self._database.executemany("INSERT OR REPLACE INTO rows VALUES (?, ?)", written)
+            self._database.executemany(_UPSERT, written)

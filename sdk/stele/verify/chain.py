@@ -26,12 +26,12 @@ from stele.verify.lifetimes import Lifetimes
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 from stele.verify.merkle import TreeBuilder, leaf_hash, root_of
 from stele.verify.replaced_puts import ReplacedPuts
-from stele.verify.state_map import StateRow
 from stele.verify.state_replay import StateReplay
 from stele.verify.store import Map, Store
 from stele.verify.withheld import WithheldPlaces
 
 _HASH_SIZE_BYTES = 32
+_BACKSLASH, _COLON = b"\\:"  # Bytes are searched faster for an integer.
 _NO_PREVIOUS = "0" * 64
 _GENESIS = ("json-rfc8785", "rfc6962-sha256")
 _INFO_DIFFERS = "the author or another detail of the transaction differs from what was recorded; info"
@@ -162,7 +162,7 @@ class Chain:
             self._check_erasure(block.info.erasure, block.header, signers)
         self.corrections = after(self.corrections, block, self.last_at)
         # The block's own three members have a colon each.
-        colons = 3 + header.count(b":") + information.count(b":") + self._check_revisions(block)
+        colons = 3 + header.count(_COLON) + information.count(_COLON) + self._check_revisions(block)
         _check_members(line, colons, seq)
 
         hashed = leaf_hash(header)
@@ -268,45 +268,48 @@ class Chain:
         colons = 0
         at_us = parse_time(block.header.at)
         for index, revision in enumerate(block.revisions):
-            leaf = shape.canonical(revision.leaf)
+            leaf, encoded = revision.leaf, shape.canonical(revision.leaf)
             salt = payload = b""
             opens = 1  # A colon for salt or erased.
-            if isinstance(revision.erased, int):
+            if revision.erased is not UNSET:
                 self.erasures.claim(revision, block.header, index)
             elif revision.salt is UNSET and revision.data is UNSET:
                 self.withheld += 1
                 if self.history is not None:
-                    self.withheld_places.add(revision.leaf.table, seq, index)
+                    self.withheld_places.add(leaf.table, seq, index)
                 opens = 0
             else:
                 salt, payload = opened(revision, seq, index)
-            _check_previous(revision.leaf, seq)
-            if revision.leaf.table == CATALOGUE and len(block.revisions) > 1:
-                raise Malformed(f"block {seq}: a change of a table must be the only revision of its block")
-            self.approvals.append(revision.leaf, seq, block.header.at, payload)
-            if revision.leaf.table == CATALOGUE:
-                self.approvals.open_hold(revision.leaf.key, seq, shape.canonical(block.info))
-            hashes.append(leaf_hash(leaf))
-            if self.indexes is not None:
-                if revision.leaf.table == CATALOGUE:
-                    self.indexes.change_table(self.approvals.tables[revision.leaf.key], seq)
-                elif revision.leaf.table in self.indexes.tables:
-                    content = Content(hashes[-1], salt, payload) if payload else None
-                    self.indexes.append(revision.leaf, seq, content)
+            _check_previous(leaf, seq)
+            if leaf.table == CATALOGUE:
+                self._change_table(block, payload)
+            else:
+                self.approvals.append(leaf, seq, block.header.at, payload)
+            hashes.append(hashed := leaf_hash(encoded))
+            if self.indexes is not None and leaf.table in self.indexes.tables:
+                self.indexes.append(leaf, seq, Content(hashed, salt, payload) if payload else None)
             if self.history is not None:
-                self.history.append(revision.leaf, seq, at_us)
+                self.history.append(leaf, seq, at_us)
             if self.state is not None:
                 if self.state.is_resumed:
-                    self.state.expect(revision.leaf)
-                row = StateRow(revision.leaf.version, seq, hashes[-1])
-                self.state.put(revision.leaf.table, revision.leaf.key, row)
+                    self.state.expect(leaf)
+                self.state.put(leaf.table, leaf.key, (leaf.version, seq, hashed))
             # One for leaf, one for data.
-            colons += 1 + opens + leaf.count(b":") + (payload.count(b":") + 1 if payload else 0)
+            colons += 1 + opens + encoded.count(_COLON) + (payload.count(_COLON) + 1 if payload else 0)
         _expect(seq, "revision_root", block.header.revision_root, root_of(hashes).hex())
         self.approvals.end_block(seq, self.history)
         if self.history is not None:
             self.lifetimes.append(block, at_us)
         return colons
+
+    def _change_table(self, block: shape.Block, payload: bytes) -> None:
+        seq, leaf = self.next_seq, block.revisions[0].leaf
+        if len(block.revisions) > 1:
+            raise Malformed(f"block {seq}: a change of a table must be the only revision of its block")
+        self.approvals.append(leaf, seq, block.header.at, payload)
+        self.approvals.open_hold(leaf.key, seq, shape.canonical(block.info))
+        if self.indexes is not None:
+            self.indexes.change_table(self.approvals.tables[leaf.key], seq)
 
 
 @contextmanager
@@ -339,7 +342,7 @@ def _check_members(line: bytes, colons: int, seq: int) -> None:
     `colons` counts the colons in the parsed and re-encoded block. If `line` has as many, and no \\u escapes,
     parsing dropped no duplicate. Otherwise the line is parsed again.
     """
-    if line.count(b":") != colons or b"\\u" in line:
+    if line.count(_COLON) != colons or (_BACKSLASH in line and b"\\u" in line):
         shape.refuse_repeated_members(line, f"block {seq}")
 
 

@@ -143,7 +143,8 @@ class IndexRoots:
             return
         if leaf.key in self._erased.get(leaf.table, ()):
             del self._erased[leaf.table][leaf.key]
-        elif (replaced := self._history.newest_put(leaf.table, leaf.key)) is not None:
+        # `History.append` refuses version 0 of a key that exists.
+        elif leaf.version and (replaced := self._history.newest_put(leaf.table, leaf.key)) is not None:
             self._remove(leaf.table, leaf.key, replaced[1])
         if leaf.op == "put":
             for index in self._indexes.get(leaf.table, ()):

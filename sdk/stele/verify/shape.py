@@ -11,7 +11,6 @@ import re
 from binascii import Error as Base64Error
 from binascii import a2b_base64, b2a_base64
 from collections import Counter
-from datetime import datetime
 from math import isfinite
 from typing import Annotated, Literal, TypeVar
 
@@ -19,7 +18,9 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from stele.format.canonical import gives_back
+from stele.format.errors import InvalidTime
 from stele.format.signed_write import Signed
+from stele.format.times import format_time, parse_time
 from stele.verify.errors import Malformed, NewerFormat, UnknownForm, VerificationError
 from stele.verify.limits import (
     PATH_TEXT_LENGTH_MAX,
@@ -272,8 +273,8 @@ def check_time(text: str, what: str) -> None:
     Such texts sort chronologically.
     """
     try:
-        written = datetime.fromisoformat(text).isoformat(timespec="microseconds")
-    except ValueError:
-        written = ""
-    if written.removesuffix("+00:00") + "Z" != text:
+        written = format_time(parse_time(text))
+    except InvalidTime:
+        written = None
+    if written != text:
         raise Malformed(what, expected="a time such as 2026-11-23T13:35:31.123456Z", found=text[:64])

@@ -76,10 +76,10 @@ class StateReplay:
         before = NO_VERSION if leaf.prev_seq is None else _pack_version(leaf.version - 1, leaf.prev_seq)
         self._expected.setdefault(place_of(self._ledger_id, leaf.table, leaf.key), before)
 
-    def put(self, table_id: str, key: str, row: StateRow) -> None:
-        """Insert the row of a revision. Raises Malformed, and Mismatch like `root`."""
-        place = place_of(self._ledger_id, table_id, key)
-        self._changed[place] = place + _pack_version(row.version, row.seq) + row.leaf_hash
+    def put(self, table_id: str, key: str, row: tuple[int, int, bytes]) -> None:
+        """Insert a revision's `StateRow`, or a tuple like it. Raises Malformed, and Mismatch like `root`."""
+        place, (version, seq, hashed) = place_of(self._ledger_id, table_id, key), row
+        self._changed[place] = place + _pack_version(version, seq) + hashed
         self._bound()
 
     def put_packed(self, rows: Iterable[bytes]) -> None:

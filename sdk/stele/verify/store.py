@@ -25,7 +25,7 @@ _OVERHEAD_BYTES = 100
 """Python's memory overhead for each entry."""
 
 _PAGE_SIZE_BYTES = 1024
-_DIRECTORY_ROWS_PER_PAGE = 256
+_DIRECTORY_ROWS_PER_PAGE = 128
 _DIRECTORY_ROW = Struct(">II")
 _PAIR = Struct(">qq")
 _encode = msgspec.json.Encoder().encode

@@ -18,7 +18,7 @@ UNSEALED = b"1"
 AWAITING_ERASURE = b"2"
 """Revisions without content that wait for the block that erased them."""
 
-_CACHE_SIZE_KIB = 32 << 10
+_CACHE_SIZE_KIB = 24 << 10
 
 
 class ScratchRows:

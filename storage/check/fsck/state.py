@@ -22,7 +22,7 @@ from storage.statemap.tree import StateTree
 from storage.versions.format_upgrade import FORMAT_15, reading_rows
 from storage.versions.map_conversion import build_from_old
 
-_CACHE_SIZE_BYTES = 20 << 20
+_CACHE_SIZE_BYTES = 16 << 20
 """The cache of a replayed map. A descent needs only a 256th of the map at a time."""
 
 
