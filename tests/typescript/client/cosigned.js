@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 import { Decimal, TrustPolicy, verifyReceipt } from "stele-ledger";
-import { all, connect, newLedger, proxy, trust } from "./support.js";
+import { all, connect, endpoint, newLedger, proxy, token, trust } from "./support.js";
 
 const cosigned = { cosigned: true };
 const direct = await newLedger({ trust });
@@ -38,6 +38,32 @@ test("an altered answer, and a genuine one to another question, are refused", as
     between.handle = (forward, { url }) => (url.includes("/cosigned") ? { status: 200, type: "application/json", text } : forward());
     await assert.rejects(connect({ trust }, between.url).ledger(direct.name).query(ABOVE, [1], cosigned), { name: "VerificationFailed" });
   }
+});
+
+test("a genuine answer is refused if only its types, strictness, time or dialect differ", async (t) => {
+  const between = await proxy(t);
+  const statement = "SELECT n FROM t WHERE n = 7 OR d = ?";
+  const { name } = direct;
+  const inPostgres = await fetch(`${endpoint}/v1/ledgers/${name}/query/cosigned`, {
+    method: "POST",
+    headers: { Authorization: `Bearer ${token}`, "Content-Type": "application/json" },
+    body: JSON.stringify({ statement: "SELECT 1", dialect: "postgres" }),
+  });
+  const receiptOf = async (parameter, options) => (await direct.query(statement, [parameter], { ...cosigned, ...options })).receipt;
+  for (const [text, asked, message] of [
+    [await receiptOf(new Decimal("2.00")), [statement, ["2.00"], cosigned], /types/],
+    [await receiptOf(1), [statement, [1], { ...cosigned, strict: true }], /strict/],
+    [await receiptOf(1, { asOfSeq: first.seq }), [statement, [1], { ...cosigned, asOf: first.at }], /time/],
+    [await inPostgres.text(), ["SELECT 1", [], cosigned], /dialect/],
+  ]) {
+    between.handle = (forward, { url }) => (url.includes("/cosigned") ? { status: 200, type: "application/json", text } : forward());
+    await assert.rejects(connect({ trust }, between.url).ledger(name).query(...asked), { name: "VerificationFailed", message });
+  }
+});
+
+test("an unknown option of the verifier is refused, not ignored", async () => {
+  const { receipt } = await direct.query(ABOVE, [1], cosigned);
+  await assert.rejects(verifyReceipt(receipt, trust, { signer: [] }), { name: "Unsupported" });
 });
 
 test("mistakes are reported as such", async () => {
