@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.postgres import COMMAND_TIMEOUT_S, Folder, programs
+from bench.common.postgres import COMMAND_TIMEOUT_S, Folder, programs
 from tests.required import lacking
 
 HOST = "127.0.0.1"

@@ -3,7 +3,7 @@
 import os
 from pathlib import Path
 
-from bench.processes import children, processor_s
+from bench.common.processes import children, processor_s
 
 
 def alive(pid):

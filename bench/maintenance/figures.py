@@ -2,12 +2,21 @@
 
 from dataclasses import dataclass, field
 
-from bench.maintenance.writer import Writes
+from bench.common.report import head, row
+from bench.common.writer import Writes
 
-HEAD = (
-    "| beside the writer | s | puts | failed | p50 ms | p99 ms | p99 / quiet | longest pause s "
-    f"| node MB | worker MB | result |\n|:--|{'--:|' * 9}:--|"
+_FIGURES = (
+    "s",
+    "puts",
+    "failed",
+    "p50 ms",
+    "p99 ms",
+    "÷ quiet",
+    "longest pause, s",
+    "node, MB",
+    "worker, MB",
 )
+HEAD = head("beside the writer", "result", *_FIGURES, texts=2)
 _FAILURE_CHARACTERS_MAX = 500
 
 
@@ -26,20 +35,19 @@ class Row:
         writes, notes = self.writes, list(self.notes)
         if self.failure:
             notes.append(f"FAILED: {' '.join(self.failure.split())[:_FAILURE_CHARACTERS_MAX]}")
-        cells = [
+        return row(
             self.name,
-            f"{writes.elapsed_s:.1f}",
-            f"{len(writes.latencies_s):,}",
-            f"{writes.refused:,}",
-            f"{writes.percentile_ms(50):,.1f}",
-            f"{writes.percentile_ms(99):,.1f}",
-            f"{writes.percentile_ms(99) / quiet.writes.percentile_ms(99):.1f}",
-            f"{writes.longest_pause_s:.2f}",
-            f"{self.node_memory_bytes / 1e6:.0f}",
-            f"{self.worker_memory_bytes / 1e6:.0f}",
             "; ".join(notes),
-        ]
-        return f"| {' | '.join(cells)} |"
+            writes.elapsed_s,
+            len(writes.latencies_s),
+            writes.refused,
+            writes.percentile_ms(50),
+            writes.percentile_ms(99),
+            writes.percentile_ms(99) / quiet.writes.percentile_ms(99),
+            writes.longest_pause_s,
+            self.node_memory_bytes / 1e6,
+            self.worker_memory_bytes / 1e6,
+        )
 
 
 def back_note(back_s: float, reference_s: float | None, reference: str) -> str:

@@ -6,13 +6,13 @@ from statistics import median
 from time import perf_counter
 
 from bench import limits
-from bench.connection import BenchmarkError
-from bench.large_ledger.nodes import Node
-from bench.maintenance.cluster import LOADED, Cluster, metric, until
+from bench.common.cluster import Cluster, metric, until
+from bench.common.connection import BenchmarkError
+from bench.common.nodes import Node
 from bench.maintenance.figures import Row, back_note
+from bench.maintenance.filling import LOADED, add_documents
 from bench.maintenance.session import Session
 from bench.maintenance.upkeep import erase_one, until_complete
-from stele.client import Conflict
 
 
 async def restart(session: Session, cluster: Cluster, row: Row) -> None:
@@ -27,29 +27,12 @@ async def restart(session: Session, cluster: Cluster, row: Row) -> None:
     row.notes.append(f"back after {', '.join(f'{each:.1f}' for each in times_s)} s")
 
 
-async def join(cluster: Cluster, new: Node) -> None:
-    """Start an empty node, and make it a voter."""
-
-    async def is_promoted() -> bool:
-        try:
-            return await new.is_ready() and (await cluster.client.promote_member(new.id)).voter
-        except Conflict:  # The learner has not caught up.
-            return False
-
-    raft, http = (f"{each.host}:{each.port}" for each in (new.raft, new.http))
-    cluster.nodes.append(new)
-    await new.start(join=True, peers=[each.peer for each in cluster.nodes])
-    await cluster.client.add_member(new.id, zone=f"zone-{new.id}", raft=raft, http=http)
-    await until(is_promoted, f"{new.id} to become a voter", cluster.wait_s)
-    await cluster.until_back(new)
-
-
 async def new_member(session: Session, cluster: Cluster, row: Row) -> None:
     first, name = cluster.nodes[0], f"n{len(cluster.nodes)}"
     with Node(first.code, cluster.folder / name, first.log_key_file, name) as new:
         async with session.writing(cluster, row):
             began_s = perf_counter()
-            await join(cluster, new)
+            await cluster.join(new)
             session.new_member_s = perf_counter() - began_s
         row.notes += [f"a voter after {session.new_member_s:.1f} s", f"snapshots: {new.snapshots()}"]
         await cluster.client.remove_member(name)
@@ -70,7 +53,7 @@ async def away_beyond_log(session: Session, cluster: Cluster, row: Row) -> None:
     last_index, before = await metric(leader, "stele_raft_last_index"), follower.snapshots()
 
     async def is_outgrown() -> bool:
-        await cluster.load(LOADED, limits.MAINTENANCE_OUTGROW_DOCUMENTS)
+        await add_documents(cluster, LOADED, limits.MAINTENANCE_OUTGROW_DOCUMENTS)
         return await metric(leader, "stele_raft_first_index") > last_index + 1
 
     await until(is_outgrown, "the leader to compact its log", cluster.wait_s)

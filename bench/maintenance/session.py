@@ -8,11 +8,12 @@ from typing import NamedTuple
 from uuid import uuid4
 
 from bench import limits
-from bench.connection import BenchmarkError, Measurement, keep_busy, request
-from bench.documents import DOCUMENT, DOCUMENT_BYTES, key
-from bench.maintenance.cluster import LEDGER, WRITTEN, Cluster
+from bench.common.cluster import Cluster
+from bench.common.connection import BenchmarkError, measure, request
+from bench.common.documents import DOCUMENT, DOCUMENT_BYTES, LEDGER, key
+from bench.common.writer import write_steadily
 from bench.maintenance.figures import Row
-from bench.maintenance.writer import write_steadily
+from bench.maintenance.filling import WRITTEN
 from stele.client import Client
 
 _ERASED_STRIDE = 104_729
@@ -46,12 +47,10 @@ class Session:
 
     async def measure_rate(self, cluster: Cluster) -> float:
         """Set the writer's rate from the cluster's highest rate of puts, which is returned."""
-        path, result = f"/v1/ledgers/{LEDGER}/tables/{WRITTEN}/documents", Measurement()
+        path = f"/v1/ledgers/{LEDGER}/tables/{WRITTEN}/documents"
         puts = (request("PUT", f"{path}/{uuid4().hex}", DOCUMENT_BYTES) for _ in count())
-        leader, seconds = await cluster.leader_address(), self.plan.seconds / 2
-        await keep_busy(leader, puts, result, connections=limits.SUSTAINED_CONNECTIONS, seconds=seconds)
-        if result.refused:
-            raise BenchmarkError(f"cannot measure the rate, so set --rate-per-s: {result.first_refusal}")
+        leader, seconds = await cluster.leader(), self.plan.seconds / 2
+        result = await measure(leader, puts, connections=limits.CONNECTIONS, seconds=seconds)
         self.rate_per_s = result.answered_per_s * limits.MAINTENANCE_RATE_SHARE
         return result.answered_per_s
 

@@ -5,9 +5,10 @@ import shutil
 from time import perf_counter
 
 from bench import limits
-from bench.connection import BenchmarkError
-from bench.maintenance.cluster import DISTINCT_FIELD, FILLED, LOADED, Cluster, until
+from bench.common.cluster import Cluster, until
+from bench.common.connection import BenchmarkError
 from bench.maintenance.figures import Row
+from bench.maintenance.filling import DISTINCT_FIELD, FILLED, LOADED, add_documents
 from bench.maintenance.session import Session
 
 _INDEX = "by_note"
@@ -23,7 +24,7 @@ async def load(session: Session, cluster: Cluster, row: Row) -> None:
         documents, elapsed_s = 0, 0.0
         stream_documents = min(session.plan.documents, limits.MAINTENANCE_STREAM_DOCUMENTS)
         while elapsed_s < session.plan.seconds:
-            loaded = await cluster.load(LOADED, stream_documents)
+            loaded = await add_documents(cluster, LOADED, stream_documents)
             documents += loaded.documents
             elapsed_s += loaded.elapsed_s
         return documents / elapsed_s

@@ -7,14 +7,15 @@ of accounts under a trust policy. These clients have only the roles `writer` and
 the archiver has only `backup`. On two cores, the fill and the final verification add up to an hour.
 
 In the first quarter, the cluster is upgraded, returned to the previous release, and upgraded again.
-After that, an archiver runs, and one node is never restarted. The schedule in steps.py also
-has backups, erasures, expiry, a replaced member, a handover and killed leaders. In the end, all nodes and the
-archiver are killed under load, and a new node is restored from the archive. A run continues after a failed
-step. It exits with 1 unless all of these conditions hold:
+After that, an archiver runs, a client commits nested transactions through a gateway, and one node is never
+restarted. The schedule in steps.py also has backups, erasures, expiry, a replaced member, a handover, killed
+leaders and a rehearsal. In the end, all nodes and the archiver are killed under load, and three new voters
+are restored from the archive. A run continues after a failed step. It exits with 1 unless all of these
+conditions hold:
 
 - Every step, put and verified read succeeded. No node ended by itself, or failed to stop cleanly.
 - The journal has each acknowledged write once, and agrees with the checkpoints that were saved after each
-  step. It lacks the erased and expired contents.
+  step. It lacks the erased and expired contents, and the rows that were rolled back to a savepoint.
 - The archive has no gap. The restore lacks at most the last five seconds of acknowledged writes, and has each
   earlier write once.
 - In the cluster and in the restore, each account's proved count and sum match the journal's rows.

@@ -6,8 +6,8 @@ from itertools import pairwise, zip_longest
 import msgspec
 
 from bench import limits
-from bench.documents import key
-from bench.maintenance.cluster import loaded_document
+from bench.common.documents import key
+from bench.maintenance.filling import loaded_document
 from bench.soak.payments import Sums, add
 from bench.soak.record import Record
 from chaos.checkers import leaks, ledger

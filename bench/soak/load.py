@@ -11,11 +11,11 @@ from pathlib import Path
 from time import monotonic_ns, time
 
 from bench import limits
-from bench.connection import BenchmarkError
-from bench.large_ledger.nodes import Node
-from bench.maintenance.cluster import LEDGER
-from bench.maintenance.writer import Writes, write_steadily
-from bench.payments.workload import TABLE, Payment
+from bench.common.connection import BenchmarkError
+from bench.common.documents import LEDGER
+from bench.common.nodes import Node
+from bench.common.payments import TABLE, Payment
+from bench.common.writer import Writes, write_steadily
 from bench.soak.judge import INTERRUPTED
 from bench.soak.payments import Sums, add, proved_sums, stored
 from bench.soak.record import Record, Usage

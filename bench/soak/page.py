@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from math import inf
 
 from bench import limits
-from bench.connection import Measurement
+from bench.common.connection import Measurement
 from bench.soak.chart import chart
 from bench.soak.judge import gaps_s
 from bench.soak.record import Plan, Record, Usage
@@ -82,7 +82,8 @@ def _summary(
         "of payments into a table with a provable index.",
         f"A client verified {record.verified_reads:,} reads and {record.proved_sums:,} sums",
         "under a trust policy.",
-        "An archiver ran from the second upgrade on. Sampled every second, the archive was at most",
+        f"From the second upgrade on, a gateway committed {len(record.committed_orders):,} nested",
+        "transactions, and an archiver ran. Sampled every second, the archive was at most",
         f"{record.archive_lag_s:.1f} seconds behind.",
         "In the end, all nodes and the archiver were killed under load."
         if record.lost_s is not None
@@ -90,6 +91,9 @@ def _summary(
         f"The restore from the archive lacked {record.lacking_s:.1f} seconds of acknowledged writes."
         if record.lacking_s is not None
         else "The archive was not restored.",
+        f"The rehearsed restore had three voters after {record.restore_s:.0f} seconds."
+        if record.restore_s is not None
+        else "No restored cluster had three voters.",
         "Nodes and clients shared one machine, with TLS and access control.\n",
         *_parts(record, history, gaps),
         *(f"- {each}" for each in notes),

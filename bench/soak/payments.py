@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from decimal import Decimal
 
-from bench.payments.workload import TABLE, Payment
+from bench.common.payments import TABLE, Payment
 from stele.client import Ledger
 
 Sums = dict[str, tuple[int, Decimal]]

@@ -60,6 +60,11 @@ class Record:
     lacking_s: float | None = None
     """The time from the first acknowledged write that the restore lacks until `lost_s`."""
     erased_keys: set[str] = field(default_factory=set)
+    committed_orders: dict[int, float] = field(default_factory=dict)
+    """When each nested transaction was acknowledged, by its number."""
+    refused_orders: set[int] = field(default_factory=set)
+    restore_s: float | None = None
+    """The time from the start of the restore until its cluster had three voters."""
     events: list[Event] = field(default_factory=list)
     usage: list[Usage] = field(default_factory=list)
     failures: list[Anomaly] = field(default_factory=list)

@@ -3,28 +3,28 @@
 import asyncio
 import random
 import signal
-import sys
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
+from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from subprocess import Popen
+from time import perf_counter
 from typing import cast
 
-from bench import limits, processes
-from bench.connection import BenchmarkError
-from bench.documents import key
-from bench.large_ledger.nodes import Code, Node
-from bench.maintenance.cluster import FILLED, LEDGER, LOADED, Cluster, until
-from bench.maintenance.members import join
+from bench import limits
+from bench.common.cluster import NODES, Cluster, of_nodes, until
+from bench.common.code import Code
+from bench.common.connection import BenchmarkError
+from bench.common.documents import LEDGER, key
+from bench.common.nodes import Node
+from bench.common.secured import SecuredNode, init
+from bench.maintenance.filling import FILLED, LOADED
 from bench.maintenance.upkeep import until_complete
+from bench.soak import nested
 from bench.soak.payments import Sums, proved_sums
 from bench.soak.record import Plan, Record
-from bench.soak.secured import SecuredNode, init
-from bench.stele import NODES
 from chaos.checkers.anomaly import Anomaly
-from chaos.lab.archive import restorable_index
 from stele.client import TrustPolicy
 from stele.wire.access import Role
 
@@ -38,8 +38,9 @@ class Soak:
     cluster: Cluster
     previous: Code
     current: Code
-    added: ExitStack
+    added: AsyncExitStack
     archiver: Popen[bytes] | None = None
+    orders: asyncio.Task[None] | None = None
 
     @property
     def spared(self) -> SecuredNode:
@@ -57,6 +58,13 @@ class Soak:
     @property
     def archive(self) -> Path:
         return self.cluster.folder / "archive"
+
+    @property
+    def rehearsals(self) -> Path:
+        return self.cluster.folder / "rehearsals"
+
+    def new_node(self, code: Code, files: Path, number: int, port: int | None = None) -> SecuredNode:
+        return SecuredNode(code, files, number, self.spared.http.token, port, https=True)
 
     async def token(self, role: Role, ledger: str | None = None, table: str | None = None) -> str:
         """A token of a new principal that has only this role."""
@@ -77,7 +85,7 @@ class Soak:
         """Run a command of this checkout, whichever code the nodes run. Raises CommandFailed."""
         options = ("--endpoints", self.spared.http.url, "--timeout-s", self.plan.wait_s)
         await self.spared.command(
-            "stele.cli", *arguments, *options, code=self.current, timeout_s=limits.SOAK_COMMAND_TIMEOUT_S
+            "stele.cli", *arguments, *options, code=self.current, timeout_s=limits.WHOLE_STORE_WAIT_S
         )
 
 
@@ -96,13 +104,7 @@ async def _restart_with(soak: Soak, code: Code) -> str:
         await soak.stop(node)
         # The last release has today's store format.
         if code is soak.previous and soak.plan.previous != limits.SOAK_PREVIOUS_RELEASE:
-            await node.command(
-                "node.cli.main",
-                "downgrade",
-                node.data,
-                code=soak.current,
-                timeout_s=limits.SOAK_COMMAND_TIMEOUT_S,
-            )
+            await node.steled("downgrade", node.data, code=soak.current)
         node.code = code
         await soak.cluster.start(node)
         away.append(f"{node.id} {soak.record.now_s() - began_s:.0f} s")
@@ -117,24 +119,28 @@ async def backup(soak: Soak) -> str:
 
 
 async def start_of_archiver(soak: Soak) -> str:
-    folder, endpoints = soak.cluster.folder, ",".join(each.http.url for each in soak.cluster.nodes)
-    environment = soak.spared.environment(soak.current) | {
-        "STELE_ENDPOINTS": endpoints,
-        "STELE_STATE_DIR": str(folder / "archiver-state"),
-        "STELE_TOKEN": await soak.token("backup"),
-    }
-    command = [sys.executable, "-P", "-m", "stele.cli", "backup", "follow", str(soak.archive)]
-    log = folder / "archiver.log"
-    soak.archiver = process = processes.start(command, log, soak.current.python_path, environment=environment)
-    soak.added.callback(processes.stop, [process])
-
-    async def has_base() -> bool:
-        if process.poll() is not None:
-            raise BenchmarkError(f"the archiver has ended: see {log}")
-        return await asyncio.to_thread(restorable_index, soak.archive) > 0
-
-    await until(has_base, "the first base backup", soak.cluster.wait_s)
+    cluster, log, token = soak.cluster, soak.cluster.folder / "archiver.log", await soak.token("backup")
+    archiving = cluster.beside(log, "backup", "follow", soak.archive, code=soak.current, STELE_TOKEN=token)
+    soak.archiver = soak.added.enter_context(archiving)
+    await cluster.until_printed(soak.archiver, log, "stored the base")
     return "the first base is stored"
+
+
+async def start_of_gateway(soak: Soak) -> str:
+    """It follows the upgrades, because nodes of 0.7.0 cannot roll back to a savepoint."""
+    address = await soak.added.enter_async_context(soak.cluster.gateway("postgres", code=soak.current))
+    token = await soak.token("writer", LEDGER, nested.TABLE)
+    soak.orders = asyncio.create_task(
+        nested.run(f"postgresql://soak:{token}@{address}/{LEDGER}", soak.record)
+    )
+    soak.added.callback(soak.orders.cancel)
+    return "nested transactions have begun"
+
+
+async def rehearsal(soak: Soak) -> str:
+    options = ("--policy", soak.policy, "--rehearsals", soak.rehearsals, "--temp-dir", soak.cluster.folder)
+    await soak.spared.steled("check-backup", soak.archive, *options)
+    return "passed"
 
 
 def lose_all(soak: Soak) -> None:
@@ -144,21 +150,30 @@ def lose_all(soak: Soak) -> None:
         if (status := soak.archiver.poll()) is not None:
             soak.record.failures.append(Anomaly("the archiver keeps running", f"it ended with {status}"))
         soak.archiver.kill()
-    for node in soak.cluster.nodes:
-        node.stop(signal.SIGKILL)
+    if soak.orders is not None and not soak.orders.cancel():
+        what = repr(soak.orders.exception())
+        soak.record.failures.append(Anomaly("the nested transactions keep running", what))
+    soak.cluster.kill()
 
 
 async def restore(soak: Soak, export: Path) -> Sums:
-    """Restore a new node from the archive, export its ledger, and prove its sums."""
-    timeout_s, files = limits.SOAK_COMMAND_TIMEOUT_S, soak.cluster.folder / "init-restored"
-    await init(soak.current, files, [NODES + 1], "--log-key", soak.spared.log_key_file)
-    with SecuredNode(soak.current, files, NODES + 1, soak.spared.token) as node:
-        options = ("--config", node.write_settings(), "--policy", soak.policy, "--reason", "soak")
-        await node.command("node.cli.main", "restore", soak.archive, *options, timeout_s=timeout_s)
-        await node.start()
-        await node.stele("export", LEDGER, "-o", export, timeout_s=timeout_s)
-        await node.stele("policy", "make", LEDGER, "-o", node.folder / "policy")
-        return await all_sums(node, node.folder / "policy")
+    """Restore three new voters as the runbook does. Then export their ledger, and prove its sums."""
+    files, numbers = soak.cluster.folder / "init-restored", range(NODES + 1, 2 * NODES + 1)
+    await init(soak.current, files, numbers, "--log-key", soak.spared.log_key_file)
+    nodes: list[Node] = [soak.new_node(soak.current, files, each) for each in numbers]
+    async with of_nodes(soak.cluster.folder, nodes, soak.plan.wait_s) as cluster:
+        first, began_s = nodes[0], perf_counter()
+        settings = first.write_settings(peers=[each.peer for each in nodes])
+        options = ("--policy", soak.policy, "--rehearsals", soak.rehearsals, "--reason", "soak")
+        printed = await first.steled("restore", soak.archive, "--config", settings, *options)
+        if "trusted the rehearsal" not in printed:
+            raise BenchmarkError(f"the restore has not used the rehearsal: {printed}")
+        await cluster.start_all()
+        await first.stele("cluster", "status", "--wait", "--voters", NODES, "--wait-s", soak.plan.wait_s)
+        soak.record.restore_s = perf_counter() - began_s
+        await nodes[-1].stele("export", LEDGER, "-o", export, timeout_s=limits.WHOLE_STORE_WAIT_S)
+        await first.stele("policy", "make", LEDGER, "-o", first.folder / "policy")
+        return await all_sums(first, first.folder / "policy")
 
 
 async def all_sums(node: Node, policy: Path) -> Sums:
@@ -194,8 +209,8 @@ async def expiry(soak: Soak) -> str:
 async def replacement(soak: Soak) -> str:
     cluster, old, files = soak.cluster, soak.cluster.nodes[-1], soak.spared.files
     await init(old.code, files, [NODES])
-    new = soak.added.enter_context(SecuredNode(old.code, files, NODES, soak.spared.token, soak.plan.port))
-    await join(cluster, new)
+    new = soak.added.enter_context(soak.new_node(old.code, files, NODES, soak.plan.port))
+    await cluster.join(new)
     await cluster.client.remove_member(old.id)
     cluster.nodes.remove(old)
     await soak.stop(old)
@@ -226,6 +241,7 @@ SCHEDULE: tuple[tuple[float, Callable[[Soak], Awaitable[str]]], ...] = (
     (0.17, erasure),
     (0.21, upgrade),
     (0.23, start_of_archiver),
+    (0.24, start_of_gateway),
     (0.26, replacement),
     (0.36, killed_leader),
     (0.42, expiry),
@@ -233,6 +249,7 @@ SCHEDULE: tuple[tuple[float, Callable[[Soak], Awaitable[str]]], ...] = (
     (0.62, handover),
     (0.70, erasure),
     (0.78, killed_leader),
-    (0.86, backup),
+    (0.82, backup),
+    (0.86, rehearsal),
 )
 """Each step begins at this share of the run, or when the step before it has ended."""

@@ -3,7 +3,7 @@
 The plan is the one that `execute` would run. If the run fails or needs more than that document, it has no
 effect. The statement then takes the general path, which alone reports errors.
 
-This path saves 31 % of the node's instructions in `bench instructions --only select`.
+This path saves 31 % of the node's instructions for such a statement, as counted by valgrind.
 """
 
 from __future__ import annotations

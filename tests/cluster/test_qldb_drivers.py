@@ -17,11 +17,11 @@ import aiohttp
 import asyncpg
 import pytest
 
-from bench import postgres
-from bench.bank_stele import PYQLDB_PACKAGES
+from bench.common import postgres
 from stele.client import BlockingClient
 from tests.background_work import until_built
 from tests.cluster.cluster import Cluster, Node, leader_of
+from tests.node.qldb.driver import PYQLDB_PACKAGES
 from tests.required import lacking
 from tests.waiting import eventually
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import postgres
+from bench.common import postgres
 from tests.house.hosts import sections
 from tests.house.tree import ROOT
 from tests.waiting import eventually

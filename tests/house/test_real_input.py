@@ -10,7 +10,7 @@ from pathlib import Path
 import aiohttp
 import pytest
 
-from bench import flights
+from bench.common import flights
 from tests.cluster.cluster import Cluster, Node, converged
 
 FLIGHTS = 336_776

@@ -14,7 +14,7 @@ def repository_files(*suffixes: str) -> list[Path]:
     folders = [ROOT]
     while folders:
         for entry in sorted(folders.pop().iterdir()):
-            if entry.name in _MADE or entry == ROOT / "bench/results":
+            if entry.name in _MADE:
                 continue
             if entry.is_dir():
                 if not entry.name.endswith(("_cache", ".egg-info", ".hypothesis")):

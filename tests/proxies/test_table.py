@@ -20,7 +20,6 @@ import aiohttp
 import asyncpg
 import pytest
 
-from bench.bank_stele import PYQLDB_PACKAGES
 from chaos.calls.proxy import FAULTS, Proxy
 from stele.client import Client, SteleError, Update, Write
 from stele.client.queries.postgres import Statement
@@ -31,6 +30,7 @@ from stele.receiver.destination import Destination
 from stele.receiver.records import KeyRules
 from stele.receiver.server import Receiver
 from stele.wire.postgres import OUTCOME_UNKNOWN, SERIALIZATION_FAILURE
+from tests.node.qldb.driver import PYQLDB_PACKAGES
 from tests.proxies.program import calls_of
 from tests.proxies.table import ALL, ALL_OR_NOTHING, NOTHING, Claim, commits, writes_first, writes_second
 from tests.typescript.conftest import installed  # noqa: F401

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 import asyncpg
 
-from bench import postgres
+from bench.common import postgres
 from stele.query.bind.result_columns import result_columns
 from stele.query.plan.statement import plan
 from stele.query.values.answers import types_of

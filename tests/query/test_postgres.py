@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench import postgres
+from bench.common import postgres
 from tests.query.postgres_judge import STATEMENTS_PER_DATABASE, judge
 from tests.query.report_queries import QUERIES
 from tests.required import lacking

@@ -12,6 +12,9 @@ from botocore.session import get_session
 from stele.qldb import commit_digest
 from stele.qldb.ion import IonValue, read_binary, read_text, write_binary
 
+# The driver needs an older amazon.ion than Stele, and newer SDKs do not know QLDB.
+PYQLDB_PACKAGES = ("pyqldb==3.2.4", "amazon.ion<=0.9.3", "boto3==1.40.60", "botocore==1.40.60")
+
 ANY = "any"
 """Credentials for a cluster without access control."""
 

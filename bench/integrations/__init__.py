@@ -1,0 +1,1 @@
+"""How fast other systems' data gets in and out."""

@@ -1,0 +1,1 @@
+"""How Stele compares with etcd and immudb."""

@@ -1,0 +1,1 @@
+"""How long a restore takes, and what its archive costs."""

@@ -1,0 +1,1 @@
+"""How many transfers between accounts fit into a second."""
