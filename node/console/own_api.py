@@ -24,7 +24,7 @@ from node.access.node_requests import NodeRequests
 from node.access.roles import NOBODY, Grant, Principal
 from node.api.edge.connection import unless_client_leaves
 from node.api.edge.gate import bearer_token
-from node.api.edge.route import Call
+from node.api.edge.route import REPLAYED, Call
 from node.config import Config
 from node.console.cookies import stored_token
 from node.problems import TYPE_PREFIX, Problem
@@ -151,17 +151,20 @@ class OwnApi:
             raise Refused(status, answered)
         return answered
 
-    async def run_statement(self, call: Call, target: str, body: bytes, timeout_s: float | None) -> bytes:
-        """POST a statement to this node's API, and return the body. Raises Refused, Problem.
+    async def run_statement(
+        self, call: Call, target: str, body: bytes, timeout_s: float | None, key: str | None = None
+    ) -> tuple[bytes, bool]:
+        """POST a statement to this node's API. Raises Refused, Problem.
 
+        Returns the body, and whether an earlier request with the idempotency `key` has committed it.
         `timeout_s` is the statement's time limit. The statement is cancelled when the browser disconnects.
         """
         timeout = aiohttp.ClientTimeout(total=CONSOLE_ANSWER_TIMEOUT_S + extra_wait_s(timeout_s))
-        opened = self._opened(call, self._config.own_http_url, "POST", target, body, timeout=timeout)
+        opened = self._opened(call, self._config.own_http_url, "POST", target, body, timeout=timeout, key=key)
         async with unless_client_leaves(call), opened as answer:
             if answer.status >= 400:
                 raise Refused(answer.status, await answer.read())
-            return await answer.read()
+            return await answer.read(), REPLAYED in answer.headers
 
     async def ask_member(self, call: Call, url: str, target: str) -> tuple[int, bytes] | None:
         """GET a resource of another member: status and body, or None after a timeout."""
@@ -195,9 +198,11 @@ class OwnApi:
         body: bytes | None = None,
         token: str | None = None,
         timeout: aiohttp.ClientTimeout | None = None,
+        key: str | None = None,
     ) -> AsyncIterator[aiohttp.ClientResponse]:
         token = token or stored_token(call) or bearer_token(call)
         headers = {"X-Request-Id": call.request_id, **self._credentials(call, method, target, token)}
+        headers |= {} if key is None else {"Idempotency-Key": key}
         own = url == self._config.own_http_url
         # The gate does not count pages, because it does not know their principal.
         if self._waiting >= connections_max() // CONSOLE_CONNECTIONS_SHARE:

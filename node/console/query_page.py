@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import re
+import secrets
 from datetime import UTC, datetime
 from functools import partial
+from hashlib import sha256
 from time import perf_counter
 from typing import Any, NamedTuple
 
@@ -23,15 +25,20 @@ from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import FORM, HTML, ROOT, check_own_form, page, render
 from node.console.sign_in import read_form
 from node.problems import Problem
-from stele.query.syntax.tokens import first_word, may_change
+from stele.format.expiring_key import expiring_key
+from stele.query.syntax.tokens import DEFINING, first_word, may_change
 
 CONSOLE_QUERY_ROWS_MAX = 200
 CONSOLE_QUERY_COLUMNS_MAX = 30
 """The most columns of a query's result that the page shows."""
+CONSOLE_FORM_DAYS = 7
+"""How long a page of the editor can send a write."""
 
+_SENT_BEFORE = "This form was sent before, so nothing was written again. To repeat the write, press Run now."
 _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
 _NO_SECONDS = {"title": "The time limit is not valid", "detail": "Give a number of seconds, such as 300."}
 _SECONDS = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
+_FORM_ID = re.compile("expires-[0-9-]{11}[0-9a-f]{32}")
 _NOT_FACTS = ("rows", "types", "warnings", "notices", "erased")
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
@@ -98,26 +105,39 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         as_of = parse_as_of(typed, datetime.now(UTC))
     except Problem as problem:
         return await show(refused={"title": "As of is not valid", "detail": problem.detail})
-    started_s = perf_counter()
+    started_s, form_id = perf_counter(), form.get("form_id", "")
     try:
         given = msgspec.json.decode(f"[{parameters}]", type=list[msgspec.Raw])  # Floats would be rounded.
         asked = f"EXPLAIN {statement}" if "explain" in form else statement
         body = msgspec.json.encode({"statement": asked, "parameters": given})
         target = address("ledgers", ledger, "query", as_of=as_of.at, as_of_seq=as_of.seq, timeout_s=timeout_s)
-        answered = await api.run_statement(call, target, body, timeout_s)
+        key = _idempotency_key(form_id, asked, body)
+        answered, is_repeat = await api.run_statement(call, target, body, timeout_s, key)
     except (msgspec.DecodeError, RecursionError) as error:
         failed: Any = {"title": "The parameters are not valid JSON values", "detail": str(error), "slug": ""}
         return await show(refused=failed)
     except Refused as refused:
         if refused.slug == "unauthenticated":
             raise
-        return await show(refused=refused)
+        # After a failure of the node, the write may have been committed.
+        return await show(refused=refused, form_id=form_id if refused.status >= 500 else "")
     if "csv" in form:
         return await query_csv(ledger, answered)
     took_ms = (perf_counter() - started_s) * 1000
     answer = await on_thread(partial(_table, answered))
+    answer["warnings"] += [_SENT_BEFORE] if is_repeat else []
     is_read = first_word(asked) != "EXPLAIN" and not may_change(asked)
     return await show(answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read)
+
+
+def _idempotency_key(form_id: str, statement: str, body: bytes) -> str | None:
+    """The key with which a double click or a reload writes once. Definitions take no key.
+
+    The journal keeps the key but not the form's id, so that the key reveals nothing of an erased value.
+    """
+    if not (_FORM_ID.fullmatch(form_id) and may_change(statement)) or first_word(statement) in DEFINING:
+        return None
+    return f"{form_id.rpartition('-')[0]}-{sha256(form_id.encode() + body).hexdigest()[:32]}"
 
 
 async def _surroundings(call: Call, api: OwnApi) -> dict[str, Any]:
@@ -145,6 +165,7 @@ async def _show(
     refused: Any = None,
     took_ms: float = 0.0,
     is_read: bool = False,
+    form_id: str = "",
 ) -> web.Response:
     rendering = partial(
         render,
@@ -159,6 +180,7 @@ async def _show(
         refused=refused,
         took_ms=took_ms,
         is_read=is_read,
+        form_id=form_id or expiring_key(secrets.token_hex(16), CONSOLE_FORM_DAYS),
     )
     return await on_thread(rendering)
 

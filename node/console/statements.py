@@ -42,7 +42,7 @@ async def ask(
     """Run a query, by default on the ledger in the path. Raises Refused, Problem."""
     body = msgspec.json.encode({"statement": text, "parameters": parameters})
     target = address("ledgers", ledger or call.names[0], "query", **query)
-    answered = await api.run_statement(call, target, body, None)
+    answered, _ = await api.run_statement(call, target, body, None)
     return msgspec.json.decode(answered, type=Answer[kind])  # type: ignore[valid-type]
 
 

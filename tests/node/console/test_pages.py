@@ -74,6 +74,25 @@ def test_a_statement_that_writes_is_shown_with_its_block(node: ServedNode) -> No
     assert "INSERT INTO memos VALUE" in block
 
 
+def test_a_form_that_is_sent_twice_writes_once(node: ServedNode) -> None:
+    path, insert = f"/console/ledgers/{node.ledger('twice', 't')}/query", "INSERT INTO t VALUE {'n': ?}"
+
+    def form_id(page):
+        return re.search(r'name="form_id" value="(.*?)"', page.body.decode())[1]
+
+    def run(sent_id, statement, parameters=""):
+        form = urlencode({"form_id": sent_id, "statement": statement, "parameters": parameters})
+        return node.ask("POST", path, form.encode(), {"Origin": node.url})
+
+    first = form_id(node.ask("GET", path))
+    pages = [run(first, insert, "1"), run(first, insert, "1"), run(first, insert, "2")]
+    pages += [run(form_id(pages[1]), insert, "1"), run(first, "CREATE TABLE u"), run("\n", insert, "3")]
+    assert [b'role="alert"' in each.body for each in pages] == [False, True, False, False, False, False]
+    rows = node.ask("POST", "/v1/ledgers/twice/query", {"statement": "SELECT VALUE n FROM t"}).json["rows"]
+    assert sorted(rows) == [1, 1, 2, 3]
+    assert first.encode() not in node.ask("GET", "/v1/ledgers/twice/export").body
+
+
 def test_a_table_shows_its_declaration(node: ServedNode) -> None:
     node.ledger("books", "plain")
     fields = ["legs ARRAY<INT> NOT NULL"]
