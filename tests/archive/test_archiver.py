@@ -1,6 +1,7 @@
 """The archiver and the leader under the known failures of log archives."""
 
 import itertools
+import shutil
 from collections import Counter
 from unittest.mock import Mock
 
@@ -378,6 +379,19 @@ def test_a_base_restores_its_own_time_although_a_write_overtook_the_request(site
     site.put("a")
     site.follow(until_base=False).catch_up()
     assert site.restore("--until", format_time(site.chains()[0].until_us), "--yes").documents() == ["a"]
+
+
+def test_a_destination_that_goes_back_in_time_gets_a_base(site):
+    follower = site.follow()
+    copy = shutil.copytree(site.place, site.folder / "copy", ignore=shutil.ignore_patterns(".*"))
+    site.put("a")
+    follower.catch_up()
+    site.place.rename(site.folder / "newer")
+    copy.rename(site.place)
+    site.put("b")
+    follower.until_said("stored the base", 2)
+    follower.stop()
+    assert site.restore().documents() == ["a", "b"]
 
 
 def test_a_destination_that_is_emptied_gets_a_base_and_stays_registered(site, monkeypatch):

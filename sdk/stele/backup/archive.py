@@ -243,10 +243,11 @@ class Archive:
 
     def has_base(self, backup: Backup) -> bool:
         """Whether a base's manifest is still there. Takes one request."""
-        with _failing(self.bases, backup.manifest_path), suppress(FileNotFoundError):
-            obstore.head(self.bases.quick_store, backup.manifest_path)
-            return True
-        return False
+        return _exists(self.bases, backup.manifest_path)
+
+    def has_segment(self, name: SegmentName) -> bool:
+        """Whether a segment is still there. Takes one request."""
+        return _exists(self._repository, name.path)
 
     def ends_encrypted(self) -> bool:
         """Whether the newest chain ends with an intact, encrypted segment."""
@@ -325,6 +326,13 @@ class Archive:
             with _failing(self._repository, f"{_LOG}/{chain}"):
                 for folder in self._folders(chain):
                     _tidy(root / _LOG / chain / folder)
+
+
+def _exists(repository: Repository, path: str) -> bool:
+    with _failing(repository, path), suppress(FileNotFoundError):
+        obstore.head(repository.quick_store, path)
+        return True
+    return False
 
 
 def _tidy(folder: Path) -> None:

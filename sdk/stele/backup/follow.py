@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 import msgspec
 
-from stele.backup.archive import Archive
+from stele.backup.archive import Archive, SegmentName
 from stele.backup.chains import Base, Chain, reach_of, read_chains
 from stele.backup.recipients import (
     RecipientsOutdated,
@@ -67,6 +67,7 @@ class _Chain:
     is_looked_up: bool = False
     """Whether the archiver has looked for such a base."""
 
+    stored: SegmentName | None = None
     stored_s: float = 0.0
     checked_s: float = 0.0
     size_bytes: int = 0
@@ -212,15 +213,19 @@ class Archiver:
             base_at_us=(chain.base.link.at_us if chain.base else 0) if chain.is_looked_up else None,
         )
         served, head = _opened(self._client.archive_segment(asked), asked)
-        now_s = time.monotonic()
+        now_s, previous = time.monotonic(), None
         if served.body or head.has_all_journals or now_s - chain.stored_s >= HEARTBEAT_S:
             self._archive.store(served, head, self._recipients)
-            chain.stored_s = now_s
+            previous, chain.stored, chain.stored_s = chain.stored, SegmentName.of(head), now_s
             chain.size_bytes += len(served.body)
         chain.position = _advanced(position, head, served.cursor)
         if wanted and head.has_all_journals:
             chain.wanted = None
             wanted.set_result(head)
+        # A destination that goes back in time loses its newest segment first.
+        if previous is not None and not self._archive.has_segment(previous):
+            self._report(f"warning: {previous.path} has left {self._archive.place}; checking the archive")
+            chain.base = None
         if served.body and (base := chain.base) and now_s - chain.checked_s >= BASE_CHECK_S:
             chain.checked_s = now_s
             if not self._archive.has_base(base.backup) and chain.base is base:
