@@ -309,9 +309,9 @@ def _acceptance(ledger: str, known: list[Saved]) -> str:
 
 def _advice(known: list[Saved]) -> str:
     return (
-        "This may be an attack. Accept a recovery only if no checkpoint from before the restored backup "
-        "fails, and a replacement or a deletion only if the operators confirm it. To accept, run again "
-        f"with --accept-fork {shlex.quote(_acceptance(known[-1].ledger, known))}"
+        "This may be an attack. Accept a recovery only if no checkpoint from before the end of the "
+        "recovered data fails, and a replacement or a deletion only if the operators confirm it. To accept, "
+        f"run again with --accept-fork {shlex.quote(_acceptance(known[-1].ledger, known))}"
     )
 
 
