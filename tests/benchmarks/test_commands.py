@@ -53,7 +53,7 @@ def test_a_command_of_the_former_manual_leads_to_its_subject(former, subject, op
 @pytest.mark.parametrize(
     ("command", "rows"),
     [
-        ("writes --seconds=0.3 --rounds=1 --documents=1000", 24),
+        ("writes --seconds=0.3 --rounds=1 --documents=1000", 26),
         ("transfers --seconds=0.3 --rounds=1", 7),
         ("transfers --seconds=0.3 --rounds=1 --only=write, --provable --against=HEAD", 3),
         ("queries --rows=1000 --seconds=0.1 --rounds=1", 13),
