@@ -164,7 +164,7 @@ async def restore(soak: Soak, export: Path) -> Sums:
     async with of_nodes(soak.cluster.folder, nodes, soak.plan.wait_s) as cluster:
         first, began_s = nodes[0], perf_counter()
         settings = first.write_settings(peers=[each.peer for each in nodes])
-        options = ("--policy", soak.policy, "--rehearsals", soak.rehearsals, "--reason", "soak")
+        options = ("--policy", soak.policy, "--rehearsals", soak.rehearsals, "--reason=soak", "--add-peers")
         printed = await first.steled("restore", soak.archive, "--config", settings, *options)
         if "trusted the rehearsal" not in printed:
             raise BenchmarkError(f"the restore has not used the rehearsal: {printed}")

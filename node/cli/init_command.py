@@ -68,7 +68,7 @@ def init(
     log_key
         File with the log key of a cluster that is restored from a backup or taken over by a standby, or the
         pkcs11: URI of that key. Default: create a new key. Name three nodes, and restore on one of them: the
-        other two join by themselves.
+        other two join by themselves, with steled restore --add-peers.
     survivor
         After the loss of a majority: the only node in the folder that stays, for steled recover. Its settings
         get the new nodes as peers. The former settings of all nodes are kept as ID.toml.former.
@@ -111,12 +111,13 @@ def _next_steps(
     """Instructions for a new cluster, a restored or recovered one, or further nodes."""
     lines = ["", "Next, to restore a backup:" if restores else "Next:"]
     grows = len(new) + (survivor is not None) == RECOVERED_VOTERS and (restores or survivor is not None)
+    options = "--reason REASON" + (" --add-peers" if grows else "")
     wait = "stele cluster status --wait" + (f" --voters {RECOVERED_VOTERS}" if grows else "")
     if survivor is not None:
         config = shlex.quote(str(config_dir / f"{survivor}.toml"))
         lines += [
             f"  On the host of {survivor}, stop the node, and copy {survivor}.toml to {config_dir}. Then:",
-            f"    steled recover --config {config} --reason REASON",
+            f"    steled recover --config {config} {options}",
             f"    steled serve --config {config}",
         ]
     for node in new:
@@ -126,7 +127,7 @@ def _next_steps(
             files = f"ca.pem, log-key.pem, {node.id}.pem, {node.id}-key.pem and {node.id}.toml"
             lines.append(f"    copy {files} to {config_dir}, owned by the node's user")
         if restores and node == new[0]:
-            lines.append(f"    steled restore BACKUPS --config {config} --policy POLICY --reason REASON")
+            lines.append(f"    steled restore BACKUPS --config {config} --policy POLICY {options}")
         lines.append(f"    steled serve --config {config}")
     if is_first:
         token = "OLD_ADMIN_TOKEN_FILE" if restores else shlex.quote(str(out / "admin.token"))

@@ -33,6 +33,7 @@ def recover_cluster(
     *,
     reason: str,
     config: ConfigFile = None,
+    add_peers: Annotated[bool, Parameter(negative="")] = False,
     reset_log_key: Annotated[bool, Parameter(negative="")] = False,
     discard_future_entries: Annotated[bool, Parameter(negative="")] = False,
     discard_unapplied_entries: Annotated[bool, Parameter(negative="")] = False,
@@ -44,14 +45,15 @@ def recover_cluster(
     The data is that of a surviving node or standby, or of a backup (prefer steled restore). Data of another
     node is verified first. Data that only lost nodes had is lost; the journal and its proofs continue. The
     lost members must never run again, but keep their data until you have repeated the writes that only they
-    have. Afterwards, start the node. If its peers name exactly two new nodes (steled init --survivor), they
-    become voters when they start; otherwise add nodes. Nothing expires until you have placed the lost holds
+    have. Afterwards, start the node, and add nodes. Nothing expires until you have placed the lost holds
     again, and run stele retention resume. A database that has lost synced writes is accepted with a warning.
 
     Parameters
     ----------
     reason
         Why this was necessary. It is recorded in the journal permanently.
+    add_peers
+        If peers names exactly two new nodes, they become voters when they start.
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
@@ -77,6 +79,7 @@ def recover_cluster(
                 settings,
                 reason,
                 check,
+                add_peers=add_peers,
                 reset_log_key=reset_log_key,
                 discard_future=discard_future_entries,
                 discard_unapplied=discard_unapplied_entries,

@@ -76,6 +76,7 @@ def restore_node(
     until: str | None = None,
     yes: _Flag = False,
     identity: IdentityFiles = (),
+    add_peers: _Flag = False,
     reset_log_key: _Flag = False,
     rehearsals: Path | None = None,
 ) -> int:
@@ -106,6 +107,8 @@ def restore_node(
         revocations that this undoes, and asks.
     yes
         With --until: do not ask.
+    add_peers
+        If peers names exactly two new nodes, they become voters when they start.
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
@@ -128,7 +131,7 @@ def restore_node(
             ).run(confirm, show_progress)
         _print(lines)
         try:
-            done = recover(settings, reason, lambda: None, reset_log_key=reset_log_key)
+            done = recover(settings, reason, lambda: None, add_peers=add_peers, reset_log_key=reset_log_key)
         except (NotRecovered, SigningKeyInvalid) as error:
             raise NotRecovered(f"{error}. Keep data_dir: the next run then needs no download") from error
     except KeyboardInterrupt as interrupt:

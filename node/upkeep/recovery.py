@@ -53,7 +53,7 @@ RECOVERIES_TABLE = "recoveries"
 """A table of the ledger $system that records recoveries: who, when, lost members and shared blocks."""
 
 RECOVERED_VOTERS = 3
-"""A recovered cluster grows by itself if `peers` names exactly this many nodes, apart from former members.
+"""A recovered cluster can grow by itself if `peers` names exactly this many nodes, apart from former members.
 
 With another number, some of the nodes may be meant as standbys.
 """
@@ -108,6 +108,7 @@ def recover(
     reason: str,
     check: Callable[[], str | None],
     *,
+    add_peers: bool = False,
     reset_log_key: bool = False,
     discard_future: bool = False,
     discard_unapplied: bool = False,
@@ -115,6 +116,7 @@ def recover(
 ) -> Recovery:
     """Make this node the only member of a new cluster that has its data.
 
+    With `add_peers`, two new nodes in `peers` become voters when they start.
     `check` verifies copied data before it is used, and returns the first damage found. `reset_log_key`: if
     log_key_file lacks the current checkpoint signing key, adopt the new key in that file. `discard_future`:
     truncate the Raft log at the first unapplied entry that is dated ahead of this clock. `discard_unapplied`:
@@ -145,7 +147,7 @@ def recover(
                 "majority were, set accept_erasures_until. If the leader was compromised, add "
                 "--discard-future-entries"
             )
-        joining = _joining(config, members)
+        joining = _joining(config, members) if add_peers else ()
         # Recovered, and not started since.
         is_recovered = members.ids == {config.node_id} and store.checkpoints.cosigner_keys() is None
         if is_recovered and log_key is None and discard_from is None and loss is None and rebuilt is None:

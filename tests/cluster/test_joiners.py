@@ -27,9 +27,9 @@ class Recovered(Members):
             assert stele("ledger", "create", "books", "--endpoints", lost.url("n0")).code == 0
         super().__init__(root, ids, join=True)
 
-    def recover(self, node_id: str) -> str:
+    def recover(self, node_id: str, options: tuple[str, ...] = ("--add-peers",)) -> str:
         shutil.copytree(self.root / "n0" / "store", self.root / node_id / "store")
-        arguments = ["recover", f"--config={self.root / node_id}.toml", "--reason=fire"]
+        arguments = ["recover", f"--config={self.root / node_id}.toml", "--reason=fire", *options]
         log = self.root / "recover.log"
         assert start_steled(arguments, log, ()).wait(HANG_S) == 0, log.read_text()
         return log.read_text()
@@ -117,9 +117,13 @@ def test_a_standby_stays_one(nodes: Recovered) -> None:
     assert nodes.roles("--voters=2") == {"n3": "voter", "n4": "voter", "n5": "standby"}
 
 
-@pytest.mark.parametrize("nodes", [("n3", "n4", "n5", "n6")], indirect=True)
-def test_of_four_nodes_none_joins_by_itself(nodes: Recovered) -> None:
-    assert "start it and add nodes" in nodes.recover("n3")
+@pytest.mark.parametrize(
+    ("nodes", "options"),
+    [(("n3", "n4", "n5", "n6"), ("--add-peers",)), (("n3", "n4", "n6"), ())],
+    indirect=["nodes"],
+)
+def test_none_joins_by_itself_of_four_nodes_or_unasked(nodes: Recovered, options: tuple[str, ...]) -> None:
+    assert "start it and add nodes" in nodes.recover("n3", options)
     nodes.start()
     nodes.roles()
     nodes.add("n4", "--promote")

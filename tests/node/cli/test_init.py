@@ -193,6 +193,7 @@ def test_a_restore_is_advised_on_one_of_three_nodes(
     assert init(tmp_path / "new", "--log-key", str(tmp_path / "former" / "log-key.pem"), *THREE) == 0
     said = capsys.readouterr().err
     assert said.count("steled restore") == 1
+    assert "--add-peers" in said
     assert "--voters 3" in said
     assert all(settings(tmp_path / "new", node_id).join for node_id in ("n0", "n1", "n2"))
 
