@@ -125,6 +125,25 @@ def test_the_arrays_of_djangos_bulk_create_are_split(parts, postgres):  # noqa: 
         assert parts_of(Statement(text.replace(old, new))) == []
 
 
+def test_arrays_that_skip_most_rows_stay_in_the_transaction(parts, other):
+    insert = 'INSERT INTO "t" ("id") SELECT * FROM UNNEST((%s)::integer[]) ON CONFLICT DO NOTHING'
+    other.execute(values(1, 1_000))
+    cursor = psycopg.ClientCursor(parts)
+    assert cursor.execute(insert, [list(range(1, 1_011))]).rowcount == 10
+    parts.rollback()
+    assert count(other) == 1_000
+    assert cursor.execute(insert, [list(range(1, 3_001))]).rowcount == 2_000
+    parts.commit()
+    assert count(other) == 3_000
+
+
+def test_a_deferred_key_refuses_a_delete_as_in_postgresql_unless_a_block_has_writes(other):
+    other.execute("CREATE TABLE c (t int REFERENCES t DEFERRABLE INITIALLY DEFERRED)")
+    other.execute("INSERT INTO t VALUES (1, ''); INSERT INTO c VALUES (1)")
+    both = "INSERT INTO t VALUES (2, ''); DELETE FROM t WHERE id = 1"
+    assert [failure(other.execute, each)[0] for each in (both, f"BEGIN; {both}")] == ["23503", "0A000"]
+
+
 def test_a_conflict_after_a_part_is_not_safe_to_retry(parts, other):
     parts.execute("CREATE TABLE u (id int)")
     parts.execute("INSERT INTO u SELECT count(*) FROM t")

@@ -30,7 +30,7 @@ from stele.gateway.errors import (
     unsupported,
 )
 from stele.gateway.limits import PARAMETERS_MAX
-from stele.gateway.parts import ADVICE, parts_of, proposed_keys
+from stele.gateway.parts import ADVICE, may_fit_whole, parts_of, proposed_keys
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row, memory_bytes_of
 from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
@@ -259,12 +259,15 @@ class Executor:
                 return part
         parts = parts_of(statement) if command == "INSERT" and in_parts else []
         await self.begin_write(command, is_whole=is_alone and not parts)
-        if parts:
+        if parts and not may_fit_whole(statement):
             return await self._insert_parts(portal, parts)
         try:
-            return await self._write_whole(portal, statement, is_alone=is_alone)
+            return await self._write_whole(portal, statement, is_alone=is_alone and not parts)
         except SteleError as error:
-            if command == "DELETE" and self._transactions.writes and await self._is_early(error):
+            if parts and error.slug in ("query-too-large", "transaction-too-large"):
+                return await self._insert_parts(portal, parts)
+            has_writes = self._transactions.in_block and self._transactions.writes
+            if command == "DELETE" and has_writes and await self._is_early(error):
                 # Django would catch an IntegrityError, and then roll back the earlier writes in silence.
                 raise Refusal(NOT_SUPPORTED, str(error)) from error
             may_fill = command == "UPDATE" and in_parts and error.slug == "query-too-large"

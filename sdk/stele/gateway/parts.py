@@ -30,6 +30,7 @@ _RETRIED = (SERIALIZATION_FAILURE, "57P03")
 _OF_QUERIES = ("select", "table", "order", "limit", "offset", "fetch", "union", "intersect", "except")
 """Keywords that prevent splitting an INSERT: its parts would not give the same rows as the whole."""
 
+_OF_ARRAYS = ") SELECT * FROM UNNEST(("
 _CAST = r"(:: (\w+ )+\[ \] )"
 _BULK_CREATE = re.compile(
     rf"insert into \S+ \( [^()]+ \) select \* from unnest \( (\( ' {_CAST}?\) {_CAST}(, )?)+\) "  # noqa: S608
@@ -109,7 +110,7 @@ def parts_of(insert: Statement) -> list[Statement]:
     """Split an INSERT whose given rows exceed a transaction's row limit. Empty for other statements."""
     text, depth, is_in_values = insert.text, 0, False
     starts, ends = list[int](), list[int]()
-    if ") SELECT * FROM UNNEST((" in text and (parts := _parts_of_arrays(insert)):
+    if _OF_ARRAYS in text and (parts := _parts_of_arrays(insert)):
         return parts
     if text.count("(") <= PART_ROWS_MAX:
         return []
@@ -132,6 +133,14 @@ def parts_of(insert: Statement) -> list[Statement]:
         _with_text(insert, head + text[starts[first] : ends[first : first + step][-1]] + tail)
         for first in range(0, len(starts), step)
     ]
+
+
+def may_fit_whole(insert: Statement) -> bool:
+    """Whether an INSERT with parts must first be tried whole, because it may skip most of its rows.
+
+    Earlier releases ran Django's `ignore_conflicts` in the transaction, so a rollback must still undo it.
+    """
+    return _OF_ARRAYS in insert.text and "ON CONFLICT" in insert.text.rpartition("'")[2].upper()
 
 
 def _parts_of_arrays(insert: Statement) -> list[Statement]:
