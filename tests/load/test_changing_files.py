@@ -291,6 +291,8 @@ TEXTS = {
         for each in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
     },
     "cp1252": "é€\n".encode("cp1252") * 9,
+    "crashed": b"a line\n" * 9 + bytes(100) + b"another\n",
+    "rotated": bytes(600_000) + b"a line\n" * 9,
     "first line": "a line without an end".encode("utf-16"),
     "cut utf-8": ("a" + "𝄞" * 200_000).encode(),
     "cut utf-16": ("𝄞" * 200_000).encode("utf-16"),

@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import io
 import os
+import re
 import stat
 import tempfile
 import threading
@@ -36,6 +37,8 @@ _NOT_TEXT_STARTS = (
     b"\x1f\x8b",
 )
 """The magic bytes of documents, archives and ciphertexts whose start need not have a NUL byte."""
+_TAR_MAGIC = b"ustar", 257
+_BINARY_BYTE = re.compile(b"[\x01-\x06\x0e-\x1a\x1c-\x1f]")
 
 
 class FileChanged(InputError):
@@ -44,7 +47,7 @@ class FileChanged(InputError):
     def __init__(self, name: str) -> None:
         super().__init__(
             f"{name} has changed while it was read: wait until no program writes to it. Only text may grow, "
-            "so use a copy of a live log that has NUL bytes"
+            "so use a copy of a binary log"
         )
 
 
@@ -60,15 +63,19 @@ class FileGrown(FileChanged):
 def _is_text(file: IO[bytes], encoding: str = "utf-8") -> bool:
     """Judge a file by its present first piece, because it may have been empty when it was opened.
 
-    Text has no NUL character. It need not be valid UTF-8, because many logs have another encoding.
+    Text need not be valid UTF-8, because many logs have another encoding. A crash or a rotation can leave
+    NUL bytes in a log, but no other bytes that are typical of binary files.
     """
     position = file.tell()
     file.seek(0)
     start = file.read(_PIECE_SIZE_BYTES)
+    if not start.strip(b"\0"):  # The hole of a log that was truncated under its writer.
+        file.seek(max(0, file.seek(0, os.SEEK_END) - _PIECE_SIZE_BYTES))
+        start = file.read(_PIECE_SIZE_BYTES)
     file.seek(position)
-    if start.startswith(_NOT_TEXT_STARTS):
+    if start.startswith(_NOT_TEXT_STARTS) or start.startswith(*_TAR_MAGIC):
         return False
-    if b"\0" not in start:
+    if b"\0" not in start or (b"\n" in start and not _BINARY_BYTE.search(start)):
         return True
     for each in (encoding, "utf-16-le", "utf-16-be"):
         with suppress(NotText):
