@@ -14,13 +14,18 @@ from threading import Thread
 from typing import cast
 from unittest.mock import patch
 
+import msgspec
 import obstore
 import pytest
+from msgspec.structs import replace
 from obstore.exceptions import BaseError
 from obstore.store import from_url
 
+from stele.backup.repository import Repository
 from stele.common.object_store import explain, is_archived, open_store, open_writer, read_pieces
 from tests.cli.conftest import Stele
+from tests.minio import minio_server
+from tests.node.qldb.journals import use_account
 from tests.ports import free_port
 from tests.releases import PREVIOUS, unpack
 
@@ -178,3 +183,22 @@ def test_azure_without_tls_gets_its_own_advice(bucket):
     with pytest.raises(BaseError) as refused:
         obstore.head(store, "a")
     assert "AZURE_ALLOW_HTTP" in explain(refused.value).text
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_enabled", [False, True])
+def test_pruning_warns_of_versioning_that_began_after_the_backups(alone, tmp_path, monkeypatch, is_enabled):
+    place = unpack(PREVIOUS, tmp_path) / "backups"
+    older = replace(Repository(str(place)).get(None), id="20260101T000000.000Z").with_hash()
+    (place / older.manifest_path).write_bytes(msgspec.json.encode(older))
+    (tmp_path / "minio").mkdir()
+    with minio_server(tmp_path / "minio") as server:
+        server.client().create_bucket(Bucket=server.bucket)
+        for each in filter(Path.is_file, place.rglob("*")):
+            key = str(each.relative_to(tmp_path))
+            server.client().put_object(Bucket=server.bucket, Key=key, Body=each.read_bytes())
+        if is_enabled:
+            server.set_versioning("Enabled")
+        use_account(monkeypatch, server)
+        pruned = alone("backup", "prune", f"s3://{server.bucket}/{place.relative_to(tmp_path)}", "--keep", 1)
+    assert (pruned.code, "lifecycle" in pruned.err) == (0, is_enabled)

@@ -57,7 +57,14 @@ from stele.backup.manifests import (
     with_less,
 )
 from stele.common.drafts import is_draft
-from stele.common.object_store import explain, is_archived, is_versioned, list_objects, read_pieces
+from stele.common.object_store import (
+    explain,
+    is_archived,
+    is_kept_deleted,
+    is_versioned,
+    list_objects,
+    read_pieces,
+)
 
 __all__ = [
     "ENCRYPTED_FORMAT",
@@ -232,6 +239,14 @@ class Repository(Catalog):
                 f"{path} has changed since the backup was made: {size_bytes} bytes with the SHA-256 "
                 f"{hashed.hexdigest()}, expected {stored.size_bytes} bytes with {stored.sha256}"
             )
+
+    def has_kept(self, backups: Iterable[Backup]) -> bool:
+        """Whether versioning that began after the backups keeps one that was deleted."""
+        try:
+            return any(is_kept_deleted(self.store, each.manifest_path) for each in backups)
+        except (BaseError, OSError) as error:  # Reading a version needs a permission of its own.
+            _logger.info("cannot tell whether the bucket keeps deleted files: %s", self.failure(error))
+            return False
 
     def keeps_versions(self, backup: Backup, *others: Backup) -> bool:
         """Whether object versioning may keep a backup readable after deletion. Raises RepositoryFailed."""

@@ -39,12 +39,19 @@ from stele.backup.repository import (
 )
 from stele.backup.segment import Head
 from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, readable_refusal, recipients_of
-from stele.cli.backup_places import check_successors, opened, private_files, remove_orphans, verify_files
+from stele.cli.backup_places import (
+    check_successors,
+    opened,
+    private_files,
+    remove_orphans,
+    verify_files,
+    warning_of_versions,
+)
 from stele.cli.connection import SESSION, Flag, Output, Session
 from stele.cli.encryption import RecipientTexts
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.progress import progress_bar
-from stele.common.object_store import is_denied, versioning_warning
+from stele.common.object_store import is_denied
 from stele.encryption import Identities
 from stele.format.times import datetime_of, format_time
 from stele.format.wording import plural
@@ -357,15 +364,14 @@ class Pruning:
         leaving = [
             b.backup for each in self.chains for b in each.bases if b not in self.staying.get(each.id, [])
         ]
-        if leaving and bases.keeps_versions(*leaving):
-            complain(f"warning: {versioning_warning(archive.place, 'pruned bases and segments')}")
-        # A whole chain loses its bases last, so that an interrupted --abandon can be repeated.
-        for chain in self.chains:
-            if chain.id not in self.staying:
-                archive.delete(chain.id, archive.names(chain.id))
-            else:
-                mark_if_mixed(archive, chain)
-        bases.remove(leaving)
+        with warning_of_versions(bases, leaving, archive.place, "pruned bases and segments"):
+            # A whole chain loses its bases last, so that an interrupted --abandon can be repeated.
+            for chain in self.chains:
+                if chain.id not in self.staying:
+                    archive.delete(chain.id, archive.names(chain.id))
+                else:
+                    mark_if_mixed(archive, chain)
+            bases.remove(leaving)
         for chain_id, (first, *_) in ((each, kept) for each, kept in self.staying.items() if kept):
             old = takewhile(lambda name: name.last <= first.backup.applied_index, archive.names(chain_id))  # noqa: B023
             archive.delete(chain_id, (each for each in old if not first.needs(each)))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import reduce
 
@@ -22,6 +22,7 @@ from stele.backup.restore import NotEmpty, NotWritten, SharedFiles
 from stele.cli.exits import InputError, complain
 from stele.cli.progress import progress_bar
 from stele.client import Unavailable, VerificationFailed
+from stele.common.object_store import versioning_warning
 from stele.format.wording import plural
 
 
@@ -111,3 +112,16 @@ def verify_files(repository: Repository, backups: list[Backup]) -> tuple[set[str
             others = f" and {len(needed_by) - 1} others" if len(needed_by) > 1 else ""
             complain(f"{what}; needed by {max(needed_by)}{others}")
     return failed, files.damaged
+
+
+@contextmanager
+def warning_of_versions(
+    repository: Repository, backups: Sequence[Backup], place: str, what: str
+) -> Iterator[None]:
+    """Warn if the bucket keeps those of the `backups` that the context deletes; if possible, beforehand."""
+    warning = f"warning: {versioning_warning(place, what)}"
+    if is_known := bool(backups) and repository.keeps_versions(*backups):
+        complain(warning)
+    yield
+    if not is_known and repository.has_kept(backups):
+        complain(warning)

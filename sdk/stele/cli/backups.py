@@ -35,13 +35,13 @@ from stele.cli.backup_places import (
     private_files,
     remove_orphans,
     verify_files,
+    warning_of_versions,
 )
 from stele.cli.connection import OUTPUT, SESSION, Flag, Output, Session
 from stele.cli.encryption import IdentityFiles, RecipientTexts
 from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import InputError, UsageError, complain
 from stele.client import MemberStatus, SteleError
-from stele.common.object_store import versioning_warning
 from stele.encryption import Identities
 from stele.format.wording import plural
 
@@ -435,12 +435,11 @@ def _prune(
     kept = [_backups_to_keep(repository, histories, keep(histories)) for histories in clusters]
     if delete_unreadable:
         repository.remove_unreadable()
-    if repository.keeps_versions(*reversed(backups)):
-        complain(f"warning: {versioning_warning(place, 'pruned backups')}")
-    for origin, histories in zip(chosen, kept, strict=True):
-        record_divergence(repository, histories, lineages)
-        ids = {each.id for history in histories for each in history}
-        repository.remove([each for each in origins[origin] if each.id not in ids])
+    with warning_of_versions(repository, backups[::-1], place, "pruned backups"):
+        for origin, histories in zip(chosen, kept, strict=True):
+            record_divergence(repository, histories, lineages)
+            ids = {each.id for history in histories for each in history}
+            repository.remove([each for each in origins[origin] if each.id not in ids])
     remove_orphans(repository)
     left = repository.outlines()
     _point_out_histories(repository, left, repository.lineages)

@@ -182,6 +182,22 @@ def is_versioned(store: ObjectStore, path: str) -> bool:
         return False
 
 
+def is_kept_deleted(store: ObjectStore, path: str) -> bool:
+    """Whether S3 keeps an object from before its versioning began, although the object was deleted.
+
+    Only the deletion shows that. Raises BaseError and OSError.
+    """
+    if not isinstance(store, S3Store):
+        return False
+    with suppress(FileNotFoundError):
+        obstore.head(store, path)
+        return False
+    with suppress(FileNotFoundError):
+        obstore.get(store, path, options={"version": "null", "head": True})
+        return True
+    return False
+
+
 def versioning_warning(bucket: str, deleted: str) -> str:
     """The warning that a bucket keeps the `deleted` objects."""
     return (
