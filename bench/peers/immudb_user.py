@@ -39,17 +39,21 @@ class ImmudbUser:
         self._refusal: type[Exception] = import_module("grpc").RpcError
 
     def connect(self, clients: int) -> None:
+        while len(self._clients) < clients:
+            self._clients.append(self._opened(verifies=not self._clients))
+
+    def reconnect(self) -> None:
         for client in self._clients:
             client.shutdown()
-        self._clients, password = [], os.environ["IMMUDB_PASSWORD"]
-        for _ in range(clients):
-            client = import_module("immudb").ImmudbClient(self._address, timeout=_TIMEOUT_S)
-            if clients == 1:
-                client.login(
-                    "immudb", password, _DATABASE
-                )  # Only a login begins the state that proofs extend.
-            client.session = client.openSession("immudb", password, _DATABASE)
-            self._clients.append(client)
+        self._clients = [self._opened(verifies=False)]
+
+    def _opened(self, *, verifies: bool) -> Any:
+        client = import_module("immudb").ImmudbClient(self._address, timeout=_TIMEOUT_S)
+        credentials = "immudb", os.environ["IMMUDB_PASSWORD"], _DATABASE
+        if verifies:
+            client.login(*credentials)  # Only a login begins the state that proofs extend.
+        client.session = client.openSession(*credentials)
+        return client
 
     def create(self) -> None:
         client, accounts = (

@@ -84,7 +84,10 @@ class User(Protocol):
         """Create the tables, the accounts, and the documents that are read."""
 
     def connect(self, clients: int) -> None:
-        """Open new connections for so many clients."""
+        """Have connections for at least so many clients."""
+
+    def reconnect(self) -> None:
+        """Connect one client to a server that has restarted."""
 
     def load(self, events: list[dict[str, Any]]) -> None:
         """Return when the index has these events."""

@@ -43,6 +43,9 @@ class SteleUser:
     def connect(self, clients: int) -> None:
         """The client opens connections when it needs them."""
 
+    def reconnect(self) -> None:
+        """The client replaces broken connections."""
+
     def load(self, events: list[dict[str, Any]]) -> None:
         self._bulk("events", events)
 

@@ -78,7 +78,7 @@ class Side(NamedTuple):
         await asyncio.to_thread(self.servers.kill)
         began_s = perf_counter()
         await self.servers.start_all()
-        await self.order("connect", 1)
+        await self.order("reconnect")
         for operation in ("write", "indexed"):
             await self.order("repeat", operation, 1, 0)
         return perf_counter() - began_s
