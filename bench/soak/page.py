@@ -28,22 +28,21 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
     """
     failures = Counter(" ".join(str(each).replace("`", "'").split()) for each in record.failures)
     gaps = list(gaps_s(history, record))
-    summary = _summary(plan, notes, record, history, gaps)
+    summary = _summary(plan, record, history, gaps)
     lines = [
         "# Soak test\n",
         *summary,
+        "",
+        *(f"- {each}" for each in notes),
         "\n## Failures\n",
         "Each line names a broken promise, and what happened.\n" if failures else "None.",
         *(f"- `{what}`" + (f" ({times:,} times)" if times > 1 else "") for what, times in failures.items()),
         "\n## Events\n",
         "| minute | event | seconds | longest pause, s | result |\n|--:|:--|--:|--:|:--|",
     ]
-    longest: dict[str, tuple[float, float]] = {}
     for name, began_s, ended_s, result in record.events:
         pause_s = max(length_s for at_s, length_s in gaps if began_s - length_s <= at_s <= ended_s)
         lines.append(f"| {began_s / 60:.1f} | {name} | {ended_s - began_s:.1f} | {pause_s:.2f} | {result} |")
-        earlier_s, earlier_pause_s = longest.get(name, (0.0, 0.0))
-        longest[name] = max(earlier_s, ended_s - began_s), max(earlier_pause_s, pause_s)
     lines += ["\n## Growth\n", *growth(record.usage), "\n## Charts"]
     links = []
     for name, drawing in _charts(record, history):
@@ -52,21 +51,12 @@ def write(plan: Plan, notes: Sequence[str], record: Record, history: Sequence[Op
         lines.append(f"\n![A chart of {name} during the run]({file.name})")
         links.append(f"[{name}](../images/{file.name})")
     write_whole(plan.output, "\n".join([*lines, ""]).encode())
-    section = [
-        "## Soak test\n",
-        *summary,
-        "\n| event | longest time, s | longest pause, s |\n|:--|--:|--:|",
-        *(f"| {name} | {took_s:.1f} | {pause_s:.2f} |" for name, (took_s, pause_s) in longest.items()),
-        "",
-        *growth(record.usage),
-        f"\nThe run has charts of {', '.join(links[:-1])} and {links[-1]}.",
-    ]
-    return "\n".join(section)
+    charts = f"\nThe run has charts of {', '.join(links[:-1])} and {links[-1]}."
+    return "\n".join(["## Soak test\n", *summary, charts])
 
 
 def _summary(
     plan: Plan,
-    notes: Sequence[str],
     record: Record,
     history: Sequence[Operation],
     gaps: Sequence[tuple[float, float]],
@@ -96,8 +86,7 @@ def _summary(
         else "No restored cluster had three voters.",
         "Nodes and clients shared one machine, with TLS and access control.\n",
         *_parts(record, history, gaps),
-        *(f"- {each}" for each in notes),
-        f'- Command: `make soak SOAK="{options} --previous {plan.previous}"`',
+        f'The command was `make soak SOAK="{options} --previous {plan.previous}"`.',
     ]
 
 

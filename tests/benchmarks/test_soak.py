@@ -20,6 +20,7 @@ from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Revision
 from chaos.checkers.leaks import Sample
 from chaos.history import Operation, Write
+from tests.benchmarks.running import cells
 from tests.releases import RELEASES, V0_6, V0_7
 
 
@@ -200,11 +201,12 @@ def test_the_page_states_the_verdict(tmp_path, failures, verdict):
     assert f"The run {verdict}." in section
 
 
-def test_the_section_for_the_manual_has_the_longest_of_each_event(tmp_path):
+def test_each_event_has_its_duration_and_its_longest_pause(tmp_path):
     events = [Event("backup", 1.2, 3.5, "verified"), Event("backup", 4.2, 5.2, "verified")]
     history = [put(each) for each in (1, 2, 3, 4, 8, 9)]
-    section = page.write(tiny(tmp_path), [], Record(began_ns=0, elapsed_s=10, events=events), history)
-    assert [each for each in section.splitlines() if "backup" in each] == ["| backup | 2.3 | 4.00 |"]
+    page.write(plan := tiny(tmp_path), [], Record(began_ns=0, elapsed_s=10, events=events), history)
+    rows = [each[1:4] for each in cells([plan.output.read_text()]) if each[1] == "backup"]
+    assert rows == [["backup", "2.3", "1.00"], ["backup", "1.0", "4.00"]]
 
 
 def test_the_upgrades_are_reported_apart_from_the_rest(tmp_path):
