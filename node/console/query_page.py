@@ -95,7 +95,9 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     (ledger,) = call.names
     typed = form.get("as_of", "").strip()
     seconds = form.get("timeout_s", "").strip()
-    show = partial(_show, surroundings, statement, parameters, typed, seconds)
+    # The form keeps its id until a run succeeds, because a failed run may have been committed.
+    form_id = form.get("form_id", "")
+    show = partial(_show, surroundings, statement, parameters, typed, seconds, form_id=form_id)
     if seconds and not _SECONDS.fullmatch(seconds):
         return await show(refused=_NO_SECONDS)
     timeout_s = float(seconds) if seconds else None
@@ -105,7 +107,7 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         as_of = parse_as_of(typed, datetime.now(UTC))
     except Problem as problem:
         return await show(refused={"title": "As of is not valid", "detail": problem.detail})
-    started_s, form_id = perf_counter(), form.get("form_id", "")
+    started_s = perf_counter()
     try:
         given = msgspec.json.decode(f"[{parameters}]", type=list[msgspec.Raw])  # Floats would be rounded.
         asked = f"EXPLAIN {statement}" if "explain" in form else statement
@@ -119,15 +121,15 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     except Refused as refused:
         if refused.slug == "unauthenticated":
             raise
-        # After a failure of the node, the write may have been committed.
-        return await show(refused=refused, form_id=form_id if refused.status >= 500 else "")
+        is_expired = refused.slug == "idempotency-key-expired"
+        return await show(refused=refused, form_id="" if is_expired else form_id)
     if "csv" in form:
         return await query_csv(ledger, answered)
     took_ms = (perf_counter() - started_s) * 1000
     answer = await on_thread(partial(_table, answered))
     answer["warnings"] += [_SENT_BEFORE] if is_repeat else []
     is_read = first_word(asked) != "EXPLAIN" and not may_change(asked)
-    return await show(answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read)
+    return await show(answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read, form_id="")
 
 
 def _idempotency_key(form_id: str, statement: str, body: bytes) -> str | None:

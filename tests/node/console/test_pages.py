@@ -91,6 +91,9 @@ def test_a_form_that_is_sent_twice_writes_once(node: ServedNode) -> None:
     rows = node.ask("POST", "/v1/ledgers/twice/query", {"statement": "SELECT VALUE n FROM t"}).json["rows"]
     assert sorted(rows) == [1, 1, 2, 3]
     assert first.encode() not in node.ask("GET", "/v1/ledgers/twice/export").body
+    assert [form_id(run(first, *each)) for each in ((insert, "{"), ("DELETE FROM none",))] == [first] * 2
+    expired = f"expires-2020-01-01-{'0' * 32}"
+    assert form_id(run(expired, insert, "4")) != expired
 
 
 def test_a_table_shows_its_declaration(node: ServedNode) -> None:
