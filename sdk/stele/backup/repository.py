@@ -245,7 +245,7 @@ class Repository(Catalog):
         try:
             return any(is_kept_deleted(self.store, each.manifest_path) for each in backups)
         except (BaseError, OSError) as error:  # Reading a version needs a permission of its own.
-            _logger.info("cannot tell whether the bucket keeps deleted files: %s", self.failure(error))
+            _logger.warning("cannot tell whether the bucket keeps deleted files: %s", self.failure(error))
             return False
 
     def keeps_versions(self, backup: Backup, *others: Backup) -> bool:
