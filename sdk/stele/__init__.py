@@ -16,7 +16,7 @@ import sys
 from stele.format.deprecation import OldModules
 from stele.format.lazy import export_lazily
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 export_lazily(__name__, **{"client.local": ("open", "open_async")})
 sys.meta_path.append(OldModules())
