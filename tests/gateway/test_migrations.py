@@ -322,7 +322,7 @@ def test_a_truncate_that_cannot_end_changes_nothing(ours, ledger):
     for statement, sqlstates in {
         "t": ["54000"],
         "child, t": ["54000"],
-        "child, parent": ["23503", "0A000"],
+        "child, parent": ["23503"],
         "child, s RESTART IDENTITY": ["0A000"],
     }.items():
         assert outcome(ours, f"INSERT INTO child VALUES (2, 1); TRUNCATE {statement}") in sqlstates

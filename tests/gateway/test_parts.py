@@ -137,13 +137,6 @@ def test_arrays_that_skip_most_rows_stay_in_the_transaction(parts, other):
     assert count(other) == 3_000
 
 
-def test_a_deferred_key_refuses_a_delete_as_in_postgresql_unless_a_block_has_writes(other):
-    other.execute("CREATE TABLE c (t int REFERENCES t DEFERRABLE INITIALLY DEFERRED)")
-    other.execute("INSERT INTO t VALUES (1, ''); INSERT INTO c VALUES (1)")
-    both = "INSERT INTO t VALUES (2, ''); DELETE FROM t WHERE id = 1"
-    assert [failure(other.execute, each)[0] for each in (both, f"BEGIN; {both}")] == ["23503", "0A000"]
-
-
 def test_a_conflict_after_a_part_is_not_safe_to_retry(parts, other):
     parts.execute("CREATE TABLE u (id int)")
     parts.execute("INSERT INTO u SELECT count(*) FROM t")

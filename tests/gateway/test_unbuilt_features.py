@@ -31,7 +31,7 @@ from django.db import IntegrityError, transaction
 
 with transaction.atomic():
     Account.objects.create(name="new")
-    with suppress(IntegrityError):
+    with suppress(IntegrityError), transaction.atomic():
         Account.objects.get(name="old").delete()
 """
 
@@ -58,7 +58,14 @@ class Project:
 
     def names(self):
         with psycopg.connect(self.dsn) as connection:
-            return [name for (name,) in connection.execute("SELECT name FROM bank_account")]
+            return [name for (name,) in connection.execute("SELECT name FROM bank_account ORDER BY id")]
+
+
+@pytest.fixture
+def warnings(database):
+    """A function that counts the test's lines in the gateway's log."""
+    before = database.log().count("\n")
+    return lambda: database.log().count("\n") - before
 
 
 @pytest.fixture
@@ -70,14 +77,19 @@ def project(database, tmp_path):
     return made
 
 
-def test_django_sees_a_refused_delete_and_drops_the_foreign_key(project):
-    assert "NotSupportedError" in project.manage("shell", "-c", OPEN_AND_CLOSE)
-    assert project.names() == ["old"]
+def test_django_sees_a_refused_delete_and_drops_the_foreign_key(project, warnings):
+    uncaught = OPEN_AND_CLOSE.replace("suppress(IntegrityError), ", "")
+    assert "IntegrityError" in project.manage("shell", "-c", uncaught)
+    assert not project.manage("shell", "-c", OPEN_AND_CLOSE)
+    assert (project.names(), warnings()) == (["old", "new"], 0)
+    without_savepoint = OPEN_AND_CLOSE.replace(", transaction.atomic()", "")
+    assert not project.manage("shell", "-c", without_savepoint)
+    assert (project.names(), warnings()) == (["old", "new"], 1)
 
     project.edit("models.PROTECT", "models.PROTECT, db_constraint=False")
     assert not project.manage("migrate")
     assert not project.manage("shell", "-c", OPEN_AND_CLOSE)
-    assert project.names() == ["new"]
+    assert project.names() == ["new", "new"]
 
 
 def test_django_renames_a_field_and_a_model_and_keeps_their_names_in_the_database(project):
@@ -94,27 +106,42 @@ def test_django_renames_a_field_and_a_model_and_keeps_their_names_in_the_databas
     assert project.names() == ["new"]
 
 
+DEFERRED = "DEFERRABLE INITIALLY DEFERRED"
+REFUSED = "INSERT INTO t VALUES (2); DELETE FROM t"
+
+
 @pytest.mark.parametrize(
-    ("keys", "sqlstate"),
+    ("keys", "statements", "warns", "commit", "rows"),
     [
-        (["DEFERRABLE INITIALLY DEFERRED", "ON UPDATE RESTRICT DEFERRABLE INITIALLY DEFERRED"], "0A000"),
-        (["DEFERRABLE INITIALLY DEFERRED", ""], "23503"),
-        (["ON DELETE RESTRICT DEFERRABLE INITIALLY DEFERRED"], "23503"),
+        ([DEFERRED, f"ON UPDATE RESTRICT {DEFERRED}"], [REFUSED], True, "23503", 1),
+        ([DEFERRED], ["DELETE FROM t"], False, "ROLLBACK", 1),
+        ([DEFERRED, ""], [REFUSED], False, "ROLLBACK", 1),
+        ([f"ON DELETE RESTRICT {DEFERRED}"], [REFUSED], False, "ROLLBACK", 1),
+        ([DEFERRED], [REFUSED.replace(";", "; SAVEPOINT s;"), "ROLLBACK TO s"], False, "COMMIT", 2),
+        ([DEFERRED], [f"SAVEPOINT s; {REFUSED}", "ROLLBACK TO s; SELECT 1 / 0"], True, "ROLLBACK", 1),
+        ([DEFERRED], [REFUSED, "BEGIN"], True, "23503", 1),
     ],
 )
-def test_a_delete_is_a_violation_only_if_postgres_checks_a_key_at_once(database, keys, sqlstate):
-    with psycopg.connect(database.dsn) as connection:
-        connection.autocommit = True
+def test_a_delete_that_postgres_refuses_later_costs_no_writes_in_silence(
+    database, warnings, keys, statements, warns, commit, rows
+):
+    def outcome(statement):
+        try:
+            return connection.execute(statement).statusmessage
+        except psycopg.Error as error:
+            return error.sqlstate
+
+    with psycopg.connect(database.dsn, autocommit=True) as connection:
         connection.execute("CREATE TABLE t (id int PRIMARY KEY)")
         for number, key in enumerate(keys):
             connection.execute(f"CREATE TABLE r{number} (t int REFERENCES t {key})")
         connection.execute("INSERT INTO t VALUES (1)")
-        with pytest.raises(psycopg.errors.ForeignKeyViolation), connection.transaction():
-            connection.execute("DELETE FROM t")
-        with pytest.raises(psycopg.Error) as raised:
-            connection.execute("BEGIN; INSERT INTO t VALUES (2); DELETE FROM t")
-        connection.execute("ROLLBACK")
-        assert raised.value.sqlstate == sqlstate
+        notices = []
+        connection.add_notice_handler(notices.append)
+        outcomes = [outcome(each) for each in ("BEGIN", *statements, "COMMIT")]
+        assert (outcomes[1], outcomes[-1]) == ("23503", commit)
+        assert len(notices) == warnings() == warns
+        assert connection.execute("SELECT count(*) FROM t").fetchone() == (rows,)
 
 
 def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):

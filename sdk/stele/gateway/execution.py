@@ -268,8 +268,7 @@ class Executor:
                 return await self._insert_parts(portal, parts)
             has_writes = self._transactions.in_block and self._transactions.writes
             if command == "DELETE" and has_writes and await self._is_early(error):
-                # Django would catch an IntegrityError, and then roll back the earlier writes in silence.
-                raise Refusal(NOT_SUPPORTED, str(error)) from error
+                self._transactions.note_early_failure(refusal_of(error))
             may_fill = command == "UPDATE" and in_parts and error.slug == "query-too-large"
             if may_fill and (part := await column_fills.fill_nulls(self._session, statement)) is not None:
                 return part
