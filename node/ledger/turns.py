@@ -30,7 +30,7 @@ LONG_TURN_S_MAX = 2.0
 """The turn for the rerun of a slow transaction."""
 
 LONG_TURN_PAUSE_S = 1.0
-"""The delay of a slow transaction's refusal.
+"""The longest delay of a slow transaction's refusal. It ends once the document is idle for a short turn.
 
 It exceeds two short turns, so a slow client in a loop holds a document for less than half of the time.
 """
@@ -113,10 +113,11 @@ class _Wait(NamedTuple):
 
 
 class _Queue:
-    __slots__ = ("contended_until_s", "holders", "offers_s", "waiting")
+    __slots__ = ("contended_until_s", "grants", "holders", "offers_s", "waiting")
 
     def __init__(self) -> None:
         self.contended_until_s = 0.0
+        self.grants = 0
         self.holders: set[Waiter] = set()
         self.waiting: deque[Waiter] = deque()
         self.offers_s: list[float] = []
@@ -144,11 +145,12 @@ class Turns:
     async def refuse(self, waiter: Waiter, command: Transact, condition: int | None) -> None:
         """Note the refusal of a commit. If a long turn would have sufficed, pause and then offer one."""
         self.release(waiter)
-        if self._contended(command, condition) is None or waiter.lost_turn_s is None:
+        queue = self._contended(command, condition)
+        if queue is None or waiter.lost_turn_s is None:
             return
         if waiter.own_time_s() - waiter.lost_turn_s > LONG_TURN_S_MAX:
             return
-        await asyncio.sleep(LONG_TURN_PAUSE_S)
+        await _pause(queue)
         queue = self._contended(command, condition)  # The queue may have ended during the pause.
         if queue is not None and len(queue.offers_s) < LONG_TURNS_OFFERED_MAX:
             queue.offers_s.append(asyncio.get_running_loop().time())
@@ -227,6 +229,7 @@ class Turns:
             self.release(waiter)
 
     def _grant(self, queue: _Queue, waiter: Waiter) -> None:
+        queue.grants += 1
         queue.holders.add(waiter)
         waiter.held[queue] = waiter.own_time_s()
         self._set_timer(waiter)
@@ -276,6 +279,15 @@ class Turns:
         now_s = loop.time()
         self._queues = {subject: each for subject, each in self._queues.items() if not each.is_over(now_s)}
         self._sweep = loop.call_later(CONTENDED_S, self._forget) if self._queues else None
+
+
+async def _pause(queue: _Queue) -> None:
+    """Leave a document to the others while they use it. The refused client may have a short deadline."""
+    for _ in range(round(LONG_TURN_PAUSE_S / TURN_S_MAX)):
+        grants = queue.grants
+        await asyncio.sleep(TURN_S_MAX)
+        if queue.grants == grants and not queue.holders:
+            return
 
 
 def _wake(waiter: Waiter) -> None:

@@ -130,7 +130,7 @@ async def test_a_stalled_holder_gets_a_long_turn_only_if_one_is_offered():
 async def test_a_long_turn_is_not_for_a_transaction_that_queued_before_the_offer():
     books = Books("a")
     offering = asyncio.create_task(books.offer_long_turn())
-    await asyncio.sleep(2 * TURN_S_MAX + LONG_TURN_PAUSE_S - TURN_S_MAX / 2)
+    await asyncio.sleep(2.5 * TURN_S_MAX)
     assert await books.delay_by_stalled_holder_s() == pytest.approx(TURN_S_MAX)
     await offering
 
@@ -143,6 +143,20 @@ async def test_a_refusal_is_not_delayed_if_a_long_turn_would_not_help(work_s):
     await books.turns.refuse(waiter, commit_of("a"), 0)
     assert now_s() == pytest.approx(work_s)
     assert await books.delay_by_stalled_holder_s() == pytest.approx(TURN_S_MAX)
+
+
+@pytest.mark.parametrize(("used_s", "pause_s"), [(0, TURN_S_MAX), (0.3, 0.6), (5, LONG_TURN_PAUSE_S)])
+async def test_a_refusal_is_delayed_only_while_others_use_the_document(used_s, pause_s):
+    books, work_s = Books("a"), 2 * TURN_S_MAX
+
+    async def use():
+        await asyncio.sleep(work_s + QUICK_S)
+        await books.loop(QUICK_S, work_s + used_s)
+
+    using = asyncio.create_task(use())
+    await books.offer_long_turn()
+    assert now_s() == pytest.approx(work_s + pause_s)
+    await using
 
 
 async def test_a_long_queue_of_qldb_drivers_holds():
