@@ -121,8 +121,8 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     except Refused as refused:
         if refused.slug == "unauthenticated":
             raise
-        is_expired = refused.slug == "idempotency-key-expired"
-        return await show(refused=refused, form_id="" if is_expired else form_id)
+        is_spent = refused.slug in ("idempotency-key-expired", "already-committed")
+        return await show(refused=refused, form_id="" if is_spent else form_id)
     if "csv" in form:
         return await query_csv(ledger, answered)
     took_ms = (perf_counter() - started_s) * 1000

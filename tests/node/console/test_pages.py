@@ -94,6 +94,7 @@ def test_a_form_that_is_sent_twice_writes_once(node: ServedNode) -> None:
     assert [form_id(run(first, *each)) for each in ((insert, "{"), ("DELETE FROM none",))] == [first] * 2
     expired = f"expires-2020-01-01-{'0' * 32}"
     assert form_id(run(expired, insert, "4")) != expired
+    assert first not in [form_id(run(first, "UPDATE t SET n = n + 1 RETURNING n")) for _ in range(2)]
 
 
 def test_a_table_shows_its_declaration(node: ServedNode) -> None:
