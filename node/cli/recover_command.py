@@ -99,11 +99,11 @@ def recover_cluster(
         return fail(f"{error}. {advice}", EXIT_FAILED)
     except (StorageError, ConsensusError, HardwareKeyError, OSError) as error:
         return fail(str(error), EXIT_FAILED)
-    print_recovery(settings.node_id, done, rebuilt)
+    print_recovery(settings.node_id, done, rebuilt, add_peers=add_peers)
     return EXIT_OK
 
 
-def print_recovery(node_id: str, done: Recovery, rebuilt: Rebuilt | None = None) -> None:
+def print_recovery(node_id: str, done: Recovery, rebuilt: Rebuilt | None = None, *, add_peers: bool) -> None:
     """Print the result of a recovery, and what the operator must do next."""
     lost = f"without {', '.join(done.lost)}" if done.lost else "as before"
     grow = f"start it, and {' and '.join(done.joining)}, which join by themselves"
@@ -121,6 +121,11 @@ def print_recovery(node_id: str, done: Recovery, rebuilt: Rebuilt | None = None)
         "warning: holds that only the lost nodes had are missing, so expiry waits. Place them again before "
         "you erase anything, then run: stele retention resume\n"
     )
+    if add_peers and not done.joining:
+        sys.stderr.write(
+            "warning: --add-peers had no effect: it needs exactly two new nodes in peers, and the first run "
+            "of the recovery. Start this node, and add the others with stele cluster add\n"
+        )
     if done.counters:
         sys.stderr.write(
             f"warning: these columns may repeat the numbers of lost writes: {', '.join(done.counters)}. "

@@ -146,7 +146,7 @@ def restore_node(
         return fail(str(error), EXIT_FAILED)
     except (BackupInvalid, StorageError, ConsensusError, HardwareKeyError) as error:
         return fail(str(error), EXIT_FAILED)
-    print_recovery(settings.node_id, done)
+    print_recovery(settings.node_id, done, add_peers=add_peers)
     return EXIT_OK
 
 

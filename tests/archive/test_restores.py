@@ -24,6 +24,15 @@ from tests.waiting import eventually
 pytestmark = pytest.mark.system
 
 
+def test_new_peers_join_a_restore_only_if_asked(site):
+    site.follow().stop()
+    peers = [f"--peers=p{n},zone-{n},127.0.0.1:{n},http://127.0.0.1:1{n}" for n in (1, 2)]
+    assert "start it and add nodes" in site.restore(*peers).text
+    joined, too_few = site.restore(*peers, "--add-peers"), site.restore(peers[0], "--add-peers")
+    assert "p1 and p2, which join by themselves" in joined.text
+    assert ["--add-peers" in each.text for each in (joined, too_few)] == [False, True]
+
+
 def test_everything_after_the_base_comes_back(site):
     books, client = site.books, site.client
     site.put("before", "erased")
