@@ -19,7 +19,7 @@ conditions hold:
 - The archive has no gap. The restore lacks at most the last five seconds of acknowledged writes, and has each
   earlier write once.
 - In the cluster and in the restore, each account's proved count and sum match the journal's rows.
-- No more than five seconds passed without an acknowledged write.
+- No more than five seconds passed without an acknowledged write, nor thirty without a nested transaction.
 - `fsck` finds no damage, and memory and threads stay within the bounds of the chaos tests.
 
 The page has the longest pause and the slowest put until the second upgrade has ended, and those afterwards.

@@ -138,6 +138,7 @@ async def run(plan: Plan, data: Path, report: Report) -> None:
             "the restored nested transactions",
             lambda: nested.check("the restore", restored(nested.TABLE), record, kept_until_s),
         ),
+        *nested.check_service(record),
         *judge.check_service(ended, record),
         *judge.check_resources(record),
     ]

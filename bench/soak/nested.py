@@ -7,7 +7,7 @@ the third.
 import asyncio
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import count
+from itertools import count, pairwise
 
 import psycopg
 
@@ -47,6 +47,16 @@ async def _commit(connection: psycopg.AsyncConnection, number: int) -> None:
             await connection.execute(third)
 
 
+def check_service(record: Record) -> Iterator[Anomaly]:
+    """Once they have begun, transactions must keep committing until the end of the run."""
+    promise = "nested transactions keep committing"
+    if not record.committed_orders:
+        yield Anomaly(promise, "none was committed")
+    for began_s, ended_s in pairwise([*record.committed_orders.values(), record.elapsed_s]):
+        if ended_s - began_s > limits.ANSWER_TIMEOUT_S:
+            yield Anomaly(promise, f"none did for {ended_s - began_s:.0f} s after minute {began_s / 60:.1f}")
+
+
 def check(name: str, revisions: Iterable[Revision], record: Record, until_s: float) -> Iterator[Anomaly]:
     """A transaction has its kept rows once and in one block, or none. Those until `until_s` must be there."""
     promise = f"in {name}, nested transactions keep exactly their writes"
@@ -56,8 +66,6 @@ def check(name: str, revisions: Iterable[Revision], record: Record, until_s: flo
         number, at = divmod(int(revision.key), _ROWS)
         rows.setdefault(number, []).append(at)
         blocks[revision.seq] += 1
-    if not record.committed_orders:
-        yield Anomaly(promise, "none was committed")
     if wrong := [number for number, found in rows.items() if sorted(found) != _KEPT]:
         yield Anomaly(promise, f"transaction {wrong[0]} has the rows {rows[wrong[0]]}")
     if parts := [seq for seq, found in blocks.items() if found != len(_KEPT)]:

@@ -118,6 +118,14 @@ def test_a_nested_transaction_has_its_kept_rows_once_or_none(rows, until_s, is_b
     assert any(nested.check("the journal", revisions, record, until_s)) == is_broken
 
 
+@pytest.mark.parametrize(
+    ("times_s", "is_broken"), [([50, 70, 90], False), ([], True), ([10, 50, 70, 90], True), ([50, 60], True)]
+)
+def test_nested_transactions_must_keep_committing(times_s, is_broken):
+    record = Record(elapsed_s=100, committed_orders=dict(enumerate(times_s)))
+    assert any(nested.check_service(record)) == is_broken
+
+
 def test_a_filled_document_must_keep_its_contents():
     assert judge.check_filled([stored(0)._replace(data=loaded_document(key(1)))], 1, set())
 
