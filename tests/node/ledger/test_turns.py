@@ -159,6 +159,17 @@ async def test_a_refusal_is_delayed_only_while_others_use_the_document(used_s, p
     await using
 
 
+async def test_a_refusal_is_delayed_while_another_holds_a_long_turn():
+    books = Books("a")
+    slow = await books.take("a")
+    await books.offer_long_turn()
+    holder = await books.take("a")
+    slow.lost_turn_s, began_s = slow.own_time_s(), now_s()
+    await books.turns.refuse(slow, commit_of("a"), 0)
+    assert now_s() - began_s == pytest.approx(LONG_TURN_PAUSE_S)
+    books.turns.release(holder)
+
+
 async def test_a_long_queue_of_qldb_drivers_holds():
     books = Books("a")
     runs = await asyncio.gather(*(books.transact("a", 0.15, QLDB_TURN_WAIT_S_MAX) for _ in range(120)))
