@@ -389,11 +389,18 @@ def unused_databases(path: Path) -> list[Path]:
     that the start could not tell from an operator's files. Raises OSError.
     """
     folders = [each for each in path.iterdir() if each.name not in (STORE, *COPIES)]
-    return sorted(
-        each
-        for each in (*folders, *path.glob(f"{RESTORING}/*/{STORE}"), *_found_checks(path))
-        if each.is_dir() and (_has_contents(each) or (is_aside(each) and _has_contents(each / STORE)))
-    )
+    own = [each for each in folders if is_aside(each) or each.name.startswith((FOUND, RESTORING))]
+    found = {each for each in (*folders, *_found_checks(path)) if each.is_dir() and _has_contents(each)}
+    # Only the node's own folders are searched in depth, because others may belong to another ledger.
+    for folder in own:
+        nested = [Path(each) for each, _, files in os.walk(folder) if _is_database(Path(each), files)]
+        found.update([folder] if nested and is_aside(folder) else nested)
+    return sorted(found)
+
+
+def _is_database(folder: Path, files: list[str]) -> bool:
+    """Unlike a database, a folder of a backup's destination has neither this name nor this file."""
+    return (folder.name == STORE or "CURRENT" in files) and _has_contents(folder)
 
 
 def _has_contents(path: Path) -> bool:

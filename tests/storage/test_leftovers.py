@@ -145,11 +145,26 @@ def test_the_target_of_an_operators_symbolic_link_stays(tmp_path):
     assert [each.name for each in tmp_path.glob(f"data/found-*/{EARLIER}/*")] == ["000012.sst"]
 
 
-@pytest.mark.parametrize("name", [f"found-backup-x1y2z3_4/{EARLIER}", "restoring/data-x1y2z3_4/store"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        f"found-backup-x1y2z3_4/{EARLIER}",
+        "found-backup-x1y2z3_4/store-monday",
+        "found-checkpoint.tmp-x1y2z3_4/2027/01/copy",
+        "restoring/data-x1y2z3_4/store",
+    ],
+)
 def test_a_nested_copy_that_stays_counts_as_a_former_database(driver, data, name):
     shutil.copytree(data / "store", data / name)
     restart(driver)
     assert directory.unused_databases(data) == [data / name]
+
+
+def test_a_copy_in_a_temporary_folder_is_reported_but_not_another_ledger(driver, data):
+    for name in ("backup/store-monday", "other-ledger/store"):
+        shutil.copytree(data / "store", data / name)
+    restart(driver)
+    assert directory.unused_databases(data) == [*data.glob("found-*/store-monday")] != []
 
 
 def test_only_a_link_that_the_node_does_not_know_is_an_obstacle(driver, data, monkeypatch):
