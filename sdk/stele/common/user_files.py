@@ -46,8 +46,7 @@ class FileChanged(InputError):
 
     def __init__(self, name: str) -> None:
         super().__init__(
-            f"{name} has changed while it was read: wait until no program writes to it. Only text may grow, "
-            "so use a copy of a binary log"
+            f"{name} has changed while it was read: wait until no program writes to it, or use a copy"
         )
 
 
