@@ -34,6 +34,9 @@ def main() -> int:
     except (BenchmarkError, SteleError, ExceptionGroup, OSError) as error:
         print(f"bench: {error}", file=sys.stderr)
         return 1
+    except ImportError as error:
+        print(f"bench: {error}: run make setup", file=sys.stderr)
+        return 1
     except (KeyboardInterrupt, asyncio.CancelledError):
         return 130
     return 0

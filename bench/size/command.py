@@ -51,6 +51,6 @@ def size(
     if only or against:
         raise BenchmarkError("--only and --against need --payments")
     if beside >= documents:
-        raise BenchmarkError("--beside must be less than --documents")
+        raise BenchmarkError(f"--documents must exceed --beside, which is {beside:,}")
     with data_folder(data) as folder:
         uvloop.run(loaded.run(Plan(beside, documents, seconds, keep_free_gb * 1e9), folder, show, note))
