@@ -101,7 +101,7 @@ def test_cosignatures_have_one_length_and_a_bounded_time() -> None:
 
 @pytest.mark.parametrize(
     ("name", "algorithm", "size_bytes"),
-    [("", 1, 32), ("a b", 1, 32), ("a+b", 1, 32), ("a", 6, 32), ("a", 4, 31)],
+    [("", 1, 32), ("a b", 1, 32), ("a+b", 1, 32), ("a", 2, 32), ("a", 6, 32), ("a", 4, 31)],
 )
 def test_impossible_keys(name: str, algorithm: int, size_bytes: int) -> None:
     with pytest.raises(InvalidVerifierKey):
@@ -235,6 +235,7 @@ HASH_LINE = base64.b64encode(bytes(32)).decode() + "\n"
 @pytest.mark.parametrize(
     ("text", "why"),
     [
+        ("c2sp.org/tlog-proof@v2\nindex 0\n\ncheckpoint\n", "first line"),
         ("c2sp.org/tlog-proof@v1\nindex 0\n", "empty line"),
         ("c2sp.org/tlog-proof@v1\nindex 0\n\ncheckpoint", "empty line"),
         ("c2sp.org/tlog-proof@v1\nindex 01\n\ncheckpoint\n", "index line"),
