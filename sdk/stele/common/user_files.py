@@ -46,7 +46,8 @@ class FileChanged(InputError):
 
     def __init__(self, name: str) -> None:
         super().__init__(
-            f"{name} has changed while it was read: wait until no program writes to it, or use a copy"
+            f"{name} has changed while it was read: wait until no program writes to it. "
+            "If it is a log that never ends, use a copy"
         )
 
 
