@@ -40,10 +40,12 @@ def others(leader: str) -> list[str]:
 
 def outgrow(members: Members, absent: str, leader: str) -> None:
     """Writes until the log that the leader keeps no longer has what the absent node needs."""
-    members.load(leader, f"without-{absent}", 6)
+    members.load(leader, f"first-without-{absent}", 0.01)
     status, cluster = members.ask(leader, "GET", "/v1/cluster")
     assert status == 200
-    eventually(lambda: members.first_index(leader) > cluster["commit_index"] - 8, "the log is cut")
+    missed = cluster["commit_index"]
+    members.load(leader, f"without-{absent}", 6)
+    eventually(lambda: members.first_index(leader) > missed, "the log is cut")
 
 
 def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) -> None:
