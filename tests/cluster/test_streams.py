@@ -59,7 +59,7 @@ class Consumer:
             assert self._process.poll() is None, "it ended by itself"
             return self.progress() >= progress
 
-        eventually(there, f"a consumer gets to {progress}, from {self.progress()}")
+        eventually(there, f"a consumer gets to {progress}", progress=self.progress)
 
 
 class Load:
