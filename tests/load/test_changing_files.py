@@ -284,6 +284,11 @@ def tar():
     return file.getvalue()
 
 
+def cpio(header):
+    """The first member of an archive. Like the file in it, its header is ASCII."""
+    return header + b"notes.txt\0" + b"a line\n" * 9
+
+
 LOG = "𝄞 é\x1b[0m\x01\n" * 50_000
 TEXTS = {
     **{
@@ -292,6 +297,8 @@ TEXTS = {
     },
     "cp1252": "é€\n".encode("cp1252") * 9,
     "crashed": b"a line\n" * 9 + bytes(100) + b"another\n",
+    "dated like cpio": b"070701 12:00:00 a line\n" * 9 + bytes(100),
+    "digits like cpio": (b"070707" + b"1" * 120 + b"\n") * 9 + bytes(100),
     "rotated": bytes(600_000) + b"a line\n" * 9,
     "first line": "a line without an end".encode("utf-16"),
     "cut utf-8": ("a" + "𝄞" * 200_000).encode(),
@@ -302,6 +309,14 @@ OTHERS = {
     "marked": lambda: b"\xff\xfe" + random.Random(1).randbytes(5_000),
     "pdf": lambda: b"%PDF-1.4\n1 0 obj\n<< /Type /Catalog >>\nendobj\n",
     "installer": lambda: b"#!/bin/sh\n" * 9_000 + gzip.compress(b"program", mtime=0),
+    "postscript": lambda: b"%!PS-Adobe-3.0\n",
+    "rtf": lambda: b"{\\rtf1\\ansi\n",
+    "age": lambda: b"age-encryption.org/v1\n-> X25519 ",
+    "armor": lambda: b"-----BEGIN PGP MESSAGE-----\n",
+    "ar": lambda: b"!<arch>\nnotes.txt/",
+    "cpio odc": lambda: cpio(b"070707" + b"0" * 53 + b"%06o%011o" % (10, 63)),
+    "cpio newc": lambda: cpio(b"070701" + b"%08X" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 10, 0)),
+    "cpio crc": lambda: cpio(b"070702" + b"%08x" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 10, 5067)),
     "tar": tar,
     "zip": workbook,
     "parquet": parquet,

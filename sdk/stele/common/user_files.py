@@ -26,18 +26,17 @@ from stele.common.text import NotText, decode_start, is_marked
 
 _PIECE_SIZE_BYTES = 512 << 10
 
-_NOT_TEXT_STARTS = (
-    b"%PDF-",
-    b"%!PS",
-    b"{\\rtf",
-    b"!<arch>\n",
-    b"age-encryption.org/",
-    b"-----BEGIN ",
-    b"PK\x03\x04",
-    b"\x1f\x8b",
+_NOT_TEXT_START = re.compile(
+    rb"""
+      %PDF- | %!PS | \{\\rtf                 # PDF, PostScript, RTF
+    | age-encryption\.org/ | -----BEGIN[ ]   # age, ASCII armor
+    | PK\x03\x04 | \x1f\x8b                  # ZIP, gzip
+    | !<arch>\n | .{257}ustar                # ar, tar
+    | 07070[127][0-9A-Fa-f]{70}[^\n\0]+\0    # cpio, with a file name: a log can begin with the same digits
+    """,
+    re.VERBOSE | re.DOTALL,
 )
-"""The magic bytes of documents, archives and ciphertexts whose start need not have a NUL byte."""
-_TAR_MAGIC = b"ustar", 257
+"""The magic bytes of documents, archives and ciphertexts whose start could pass for text."""
 _BINARY_BYTE = re.compile(b"[\x01-\x06\x0e-\x1a\x1c-\x1f]")
 
 
@@ -73,7 +72,7 @@ def _is_text(file: IO[bytes], encoding: str = "utf-8") -> bool:
         file.seek(max(0, file.seek(0, os.SEEK_END) - _PIECE_SIZE_BYTES))
         start = file.read(_PIECE_SIZE_BYTES)
     file.seek(position)
-    if start.startswith(_NOT_TEXT_STARTS) or start.startswith(*_TAR_MAGIC):
+    if _NOT_TEXT_START.match(start):
         return False
     if b"\0" not in start or (b"\n" in start and not _BINARY_BYTE.search(start)):
         return True
