@@ -30,7 +30,10 @@ for _subject in SUBJECTS:
 
 def main() -> int:
     try:
-        app(translated(sys.argv[1:]))
+        words = translated(sys.argv[1:])
+        if words[0] in app.help_flags:
+            app.resolved_commands()  # The list has the summaries of only those subjects that are imported.
+        app(words)
     except (BenchmarkError, SteleError, ExceptionGroup, OSError) as error:
         print(f"bench: {error}", file=sys.stderr)
         return 1

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.__main__ import app
+from bench.__main__ import SUBJECTS, app
 from bench.common import postgres
 from bench.former_names import translated
 from tests.benchmarks.running import bench, cells
@@ -47,6 +47,13 @@ def test_a_command_of_the_former_manual_leads_to_its_subject(former, subject, op
     command, bound, _ = app.parse_args(translated(former.split()), exit_on_error=False)
     assert command.__name__ == subject
     assert options.items() <= bound.arguments.items()
+
+
+@pytest.mark.system
+def test_the_help_describes_each_subject():
+    printed = " ".join(bench("--help").split())
+    for subject in SUBJECTS:
+        assert " ".join([subject, *app[subject].help.split()[:3]]) in printed
 
 
 @pytest.mark.slow
