@@ -278,15 +278,15 @@ def test_a_touched_file_is_read_until_it_is_rewritten(tmp_path, offsets):
             check_unchanged(file)
 
 
-def tar():
-    with tarfile.open(fileobj=(file := io.BytesIO()), mode="w") as archive:
+def tar(kind=tarfile.PAX_FORMAT):
+    with tarfile.open(fileobj=(file := io.BytesIO()), mode="w", format=kind) as archive:
         archive.addfile(tarfile.TarInfo("notes\n.txt"))
     return file.getvalue()
 
 
 def cpio(header):
     """The first member of an archive. Like the file in it, its header is ASCII."""
-    return header + b"notes.txt\0" + b"a line\n" * 9
+    return header + b"notes\n.txt\0" + b"a line\n" * 9
 
 
 LOG = "𝄞 é\x1b[0m\x01\n" * 50_000
@@ -297,8 +297,12 @@ TEXTS = {
     },
     "cp1252": "é€\n".encode("cp1252") * 9,
     "crashed": b"a line\n" * 9 + bytes(100) + b"another\n",
-    "dated like cpio": b"070701 12:00:00 a line\n" * 9 + bytes(100),
-    "digits like cpio": (b"070707" + b"1" * 120 + b"\n") * 9 + bytes(100),
+    "dated like cpio": b"070701 12:00:00 a line" + bytes(100) + b"another\n",
+    "digits like odc": (b"070707" + b"0" * 120 + b" ACME\0\0\n") * 9,
+    "digits like newc": (b"070701" + b"1234567890" * 12 + b" ACME\0\0\n") * 9,
+    "word like tar": b"-" * 256 + b"mustard\n" * 9,
+    "banner like armor": b"-----BEGIN JOB 1-----\n" * 9,
+    "later magic": b"a line\n%PDF-1.4\n" * 9,
     "rotated": bytes(600_000) + b"a line\n" * 9,
     "first line": "a line without an end".encode("utf-16"),
     "cut utf-8": ("a" + "𝄞" * 200_000).encode(),
@@ -312,12 +316,15 @@ OTHERS = {
     "postscript": lambda: b"%!PS-Adobe-3.0\n",
     "rtf": lambda: b"{\\rtf1\\ansi\n",
     "age": lambda: b"age-encryption.org/v1\n-> X25519 ",
+    "gzip": lambda: b"\x1f\x8b\x08",
+    "age armor": lambda: b"-----BEGIN AGE ENCRYPTED FILE-----\n",
     "armor": lambda: b"-----BEGIN PGP MESSAGE-----\n",
     "ar": lambda: b"!<arch>\nnotes.txt/",
-    "cpio odc": lambda: cpio(b"070707" + b"0" * 53 + b"%06o%011o" % (10, 63)),
-    "cpio newc": lambda: cpio(b"070701" + b"%08X" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 10, 0)),
-    "cpio crc": lambda: cpio(b"070702" + b"%08x" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 10, 5067)),
+    "cpio odc": lambda: cpio(b"070707" + b"0" * 53 + b"%06o%011o" % (11, 63)),
+    "cpio newc": lambda: cpio(b"070701" + b"%08X" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 11, 0)),
+    "cpio crc": lambda: cpio(b"070702" + b"%08x" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 11, 5067)),
     "tar": tar,
+    "gnu tar": lambda: tar(tarfile.GNU_FORMAT),
     "zip": workbook,
     "parquet": parquet,
 }

@@ -28,15 +28,20 @@ _PIECE_SIZE_BYTES = 512 << 10
 
 _NOT_TEXT_START = re.compile(
     rb"""
-      %PDF- | %!PS | \{\\rtf                 # PDF, PostScript, RTF
-    | age-encryption\.org/ | -----BEGIN[ ]   # age, ASCII armor
-    | PK\x03\x04 | \x1f\x8b                  # ZIP, gzip
-    | !<arch>\n | .{257}ustar                # ar, tar
-    | 07070[127][0-9A-Fa-f]{70}[^\n\0]+\0    # cpio, with a file name: a log can begin with the same digits
+      %PDF- | %!PS | \{\\rtf               # PDF, PostScript, RTF
+    | age-encryption\.org/                 # age
+    | -----BEGIN[ ](AGE|PGP|CMS|PKCS7)\b   # messages in ASCII armor
+    | PK\x03\x04 | \x1f\x8b                # ZIP, gzip
+    | !<arch>\n | .{257}ustar[ ]{0,2}\0    # ar, tar
     """,
     re.VERBOSE | re.DOTALL,
 )
 """The magic bytes of documents, archives and ciphertexts whose start could pass for text."""
+_CPIO_HEADERS = (
+    (re.compile(b"070707[0-7]{53}([0-7]{6})[0-7]{11}"), 8),
+    (re.compile(b"(?i)07070[12][0-9a-f]{88}([0-9a-f]{8})[0-9a-f]{8}"), 16),
+)
+"""The ASCII headers of cpio, each with the base of its numbers. The group is the size of the file name."""
 _BINARY_BYTE = re.compile(b"[\x01-\x06\x0e-\x1a\x1c-\x1f]")
 
 
@@ -59,6 +64,14 @@ class FileGrown(FileChanged):
         self.added_bytes = added_bytes
 
 
+def _is_cpio(start: bytes) -> bool:
+    """Records of digits can resemble a header, so the file name must also end where the header says."""
+    for pattern, base in _CPIO_HEADERS:
+        if header := pattern.match(start):
+            return start.find(b"\0") + 1 == header.end() + int(header[1], base)
+    return False
+
+
 def _is_text(file: IO[bytes], encoding: str = "utf-8") -> bool:
     """Judge a file by its present first piece, because it may have been empty when it was opened.
 
@@ -72,7 +85,7 @@ def _is_text(file: IO[bytes], encoding: str = "utf-8") -> bool:
         file.seek(max(0, file.seek(0, os.SEEK_END) - _PIECE_SIZE_BYTES))
         start = file.read(_PIECE_SIZE_BYTES)
     file.seek(position)
-    if _NOT_TEXT_START.match(start):
+    if _NOT_TEXT_START.match(start) or _is_cpio(start):
         return False
     if b"\0" not in start or (b"\n" in start and not _BINARY_BYTE.search(start)):
         return True
