@@ -50,8 +50,9 @@ def test_a_command_of_the_former_manual_leads_to_its_subject(former, subject, op
 
 
 @pytest.mark.system
-def test_the_help_describes_each_subject():
-    printed = " ".join(bench("--help").split())
+@pytest.mark.parametrize("flag", ["--help", "-h"])
+def test_the_help_describes_each_subject(flag):
+    printed = " ".join(bench(flag).split())
     for subject in SUBJECTS:
         assert " ".join([subject, *app[subject].help.split()[:3]]) in printed
 
