@@ -34,7 +34,7 @@ CONSOLE_QUERY_COLUMNS_MAX = 30
 CONSOLE_FORM_DAYS = 7
 """How long a page of the editor can send a write."""
 
-_SENT_BEFORE = "This form was sent before, so nothing was written again. To repeat the write, press Run now."
+_SENT_BEFORE = "This form was sent before, so nothing was written again."
 _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statement writes; it was not run."}
 _NO_SECONDS = {"title": "The time limit is not valid", "detail": "Give a number of seconds, such as 300."}
 _SECONDS = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
@@ -112,6 +112,9 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         given = msgspec.json.decode(f"[{parameters}]", type=list[msgspec.Raw])  # Floats would be rounded.
         asked = f"EXPLAIN {statement}" if "explain" in form else statement
         body = msgspec.json.encode({"statement": asked, "parameters": given})
+        # A second press of Run can land on the page that shows the result of the first.
+        if form.get("written") == _digest(form_id, body) and "again" not in form:
+            return await show(written=body)
         target = address("ledgers", ledger, "query", as_of=as_of.at, as_of_seq=as_of.seq, timeout_s=timeout_s)
         key = _idempotency_key(form_id, asked, body)
         answered, is_repeat = await api.run_statement(call, target, body, timeout_s, key)
@@ -129,7 +132,14 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     answer = await on_thread(partial(_table, answered))
     answer["warnings"] += [_SENT_BEFORE] if is_repeat else []
     is_read = first_word(asked) != "EXPLAIN" and not may_change(asked)
-    return await show(answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read, form_id="")
+    written = body if may_change(asked) else None
+    return await show(
+        answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read, form_id="", written=written
+    )
+
+
+def _digest(form_id: str, body: bytes) -> str:
+    return sha256(form_id.encode() + body).hexdigest()[:32]
 
 
 def _idempotency_key(form_id: str, statement: str, body: bytes) -> str | None:
@@ -139,7 +149,7 @@ def _idempotency_key(form_id: str, statement: str, body: bytes) -> str | None:
     """
     if not (_FORM_ID.fullmatch(form_id) and may_change(statement)) or first_word(statement) in DEFINING:
         return None
-    return f"{form_id.rpartition('-')[0]}-{sha256(form_id.encode() + body).hexdigest()[:32]}"
+    return f"{form_id.rpartition('-')[0]}-{_digest(form_id, body)}"
 
 
 async def _surroundings(call: Call, api: OwnApi) -> dict[str, Any]:
@@ -168,7 +178,10 @@ async def _show(
     took_ms: float = 0.0,
     is_read: bool = False,
     form_id: str = "",
+    written: bytes | None = None,
 ) -> web.Response:
+    """Render the editor. `written` is the request of a write that the page must not repeat unasked."""
+    form_id = form_id or expiring_key(secrets.token_hex(16), CONSOLE_FORM_DAYS)
     rendering = partial(
         render,
         "query.html",
@@ -182,7 +195,8 @@ async def _show(
         refused=refused,
         took_ms=took_ms,
         is_read=is_read,
-        form_id=form_id or expiring_key(secrets.token_hex(16), CONSOLE_FORM_DAYS),
+        form_id=form_id,
+        written=_digest(form_id, written) if written else "",
     )
     return await on_thread(rendering)
 

@@ -135,8 +135,8 @@ async function send(what, body) {
 function offerApproval() {
   const place = document.querySelector("#approval");
   if (!place) return;
-  const form = place.querySelector("form");
-  const state = form.querySelector("[role=status]");
+  const [approve, refuse] = [place.querySelector("#approve"), place.querySelector("#refuse")];
+  const state = place.querySelector(".approve [role=status]");
   const act = (work) => async (event) => {
     event.preventDefault();
     state.textContent = "";
@@ -146,11 +146,11 @@ function offerApproval() {
       state.textContent = error instanceof Wrong ? `Not signed: ${error.message}.` : whyNot(error);
     }
   };
-  form.addEventListener("submit", act(async () => {
+  approve.addEventListener("submit", act(async () => {
     await send("signatures", await sign(place, await approvedStatement(place)));
   }));
-  form.elements.refuse.addEventListener("click", act(async () => {
-    const reason = form.elements.reason.value.trim();
+  refuse.addEventListener("submit", act(async () => {
+    const reason = refuse.elements.reason.value.trim();
     if (!reason) throw new Error("Say why.");
     await send("refusal", { reason, signature: await sign(place, refusedStatement(place, reason)) });
   }));

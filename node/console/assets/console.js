@@ -6,7 +6,7 @@ import { compareHistory, showsTime } from "./history.js";
 import { checkQuery } from "./query.js";
 import { offer } from "./receipts.js";
 import { Wrong, jsonOf, laidOut } from "./shown.js";
-import { forgetAll, savePolicy, savedPolicy, statedPolicy, trustedPolicy } from "./trust.js";
+import { forgetCheckpoints, savePolicy, savedPolicy, statedPolicy, trustedPolicy } from "./trust.js";
 import { NewerFormat, isRefusal } from "./verify.js";
 
 const CHECKS_AT_ONCE = 4;
@@ -189,8 +189,8 @@ async function showTrust() {
   };
   form.addEventListener("submit", act(() => savePolicy(text.value.trimEnd() + "\n", true), "Saved. Checks use it from now on."));
   form.querySelector("[name=stated]").addEventListener("click", act(async () => {
-    forgetAll();
     await savePolicy(statedPolicy(await ask("/v1/cluster/keys")), false);
+    forgetCheckpoints();
   }, "This browser trusts what the cluster states now, and has forgotten the checkpoints it had seen."));
   try {
     await trustedPolicy();
@@ -263,7 +263,7 @@ function keepDraft() {
 
 document.addEventListener("keydown", (event) => {
   if (event.target.matches("textarea") && event.key === "Enter" && (event.ctrlKey || event.metaKey)) {
-    event.target.form.requestSubmit();
+    if (!event.repeat) event.target.form.requestSubmit();
     return;
   }
   if (event.key === "Escape") document.querySelectorAll(".badge[open]").forEach((badge) => (badge.open = false));

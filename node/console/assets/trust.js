@@ -32,9 +32,9 @@ export async function savePolicy(text, isOwn) {
   localStorage.setItem(POLICY, JSON.stringify({ text, isOwn, since: new Date().toISOString() }));
 }
 
-export function forgetAll() {
+export function forgetCheckpoints() {
   for (const name of Object.keys(localStorage)) {
-    if (name === POLICY || name.startsWith(SEEN)) localStorage.removeItem(name);
+    if (name.startsWith(SEEN)) localStorage.removeItem(name);
   }
 }
 

@@ -239,6 +239,22 @@ async def test_an_approver_refuses(node: ServedNode, approvers: tuple[Watched, W
     await ada.page.wait_for_selector("h1 >> text=Not carried out")
 
 
+async def test_enter_in_the_reason_refuses(node: ServedNode, approvers: tuple[Watched, Watched]) -> None:
+    path = request(node, op="erase", key=ODD_KEY, versions=[0], reason="asked again")
+    ada, ben = approvers
+    await ada.open(path)
+    await ada.page.click("text=Approve with a passkey")
+    await ada.page.wait_for_selector(".signed")
+    await ben.open(path)
+    await ben.page.click("summary >> text=Refuse")
+    await ben.page.fill("[name=reason]", "still needed")
+    await ben.page.press("[name=reason]", "Enter")
+    await ben.page.wait_for_selector("#approval", state="detached")
+    kept = node.ask("GET", f"/v1/ledgers/deeds/tables/parcels/documents/{quote(ODD_KEY)}?version=0")
+    assert kept.json["data"]["owner"] == "Eve"
+    assert "Not carried out" in await ben.page.inner_text("h1")
+
+
 async def test_erasures_and_new_rules_are_approved(
     node: ServedNode, approvers: tuple[Watched, Watched]
 ) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from hashlib import sha256
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -564,6 +564,49 @@ async def test_the_reader_decides_whose_signatures_count(watched: Watched, node:
     await watched.open(DOCUMENT)
     ((_, text),) = await watched.badges(CONTENT)
     assert "It is the first one of this ledger that this browser has seen." in text
+
+
+@pytest.mark.parametrize("failure", ["no node", "no keys"])
+async def test_a_failed_change_of_trust_keeps_the_policy_and_the_checkpoints(
+    watched: Watched, failure: str
+) -> None:
+    await watched.open(DOCUMENT)
+    await watched.badges(CONTENT)
+    await watched.open("/console/trust")
+    await watched.page.wait_for_selector("#policy [role=status]:not(:empty)")
+    stored = await watched.page.evaluate("() => ({ ...localStorage })")
+    assert len(stored) > 1
+
+    async def fail(route: Route) -> None:
+        await (route.abort() if failure == "no node" else route.fulfill(json={"log": None, "replicas": []}))
+
+    await watched.page.route("**/v1/cluster/keys", fail)
+    await watched.page.click("text=Trust what the cluster states now")
+    await watched.page.wait_for_selector("text=Not saved")
+    assert await watched.page.evaluate("() => ({ ...localStorage })") == stored
+
+
+async def test_a_write_is_repeated_only_on_request(watched: Watched, node: ServedNode) -> None:
+    ledger, page = node.ledger("pressed", "t"), watched.page
+
+    async def count_after(action: Awaitable[None]) -> int:
+        async with page.expect_navigation():
+            await action
+        counted = {"statement": "SELECT VALUE COUNT(*) FROM t"}
+        return node.ask("POST", f"/v1/ledgers/{ledger}/query", counted).json["rows"][0]
+
+    await watched.open(f"/console/ledgers/{ledger}/query")
+    await page.fill("#statement", "INSERT INTO t VALUE\n{'n': ?}")
+    await page.fill("#parameters", "1")
+    assert await count_after(page.click("button >> text=Run")) == 1
+    assert await count_after(page.click("button >> text=Run")) == 1
+    assert await count_after(page.press("#statement", "Control+Enter")) == 1
+    assert await count_after(page.press("#parameters", "Enter")) == 1
+    assert await count_after(page.click("text=Write a second time")) == 2
+    assert await count_after(page.click("button >> text=Run")) == 2
+    for count, parameter in ((3, "2"), (4, "1")):
+        await page.fill("#parameters", parameter)
+        assert await count_after(page.press("#parameters", "Enter")) == count
 
 
 async def test_a_statement_is_run_from_the_keyboard(watched: Watched) -> None:
