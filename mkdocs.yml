@@ -139,6 +139,7 @@ nav:
       - reference/formats.md
       - reference/export-format.md
   - Releases:
+      - releases/0.9.0.md
       - releases/0.8.0.md
       - releases/0.7.0.md
       - releases/0.6.0.md

@@ -127,7 +127,7 @@ ETCD_TRANSACTION_OPERATIONS: Final = 128
 ETCD_QUOTA_BYTES: Final = 8 << 30
 """With its default of 2 GiB, etcd would refuse all writes after a few million documents."""
 
-SOAK_PREVIOUS_RELEASE: Final = "c50c2554"
+SOAK_PREVIOUS_RELEASE: Final = "2e750eca"
 SOAK_MINUTES: Final = 60.0
 SOAK_RATE_PER_S: Final = 200.0
 SOAK_PUTS_MAX: Final = 4_000_000

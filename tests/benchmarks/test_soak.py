@@ -21,7 +21,7 @@ from chaos.checkers.journal import Revision
 from chaos.checkers.leaks import Sample
 from chaos.history import Operation, Write
 from tests.benchmarks.running import cells
-from tests.releases import RELEASES, V0_6, V0_7
+from tests.releases import PREVIOUS, V0_6
 
 
 def put(second, outcome="ok"):
@@ -192,7 +192,7 @@ def test_a_run_that_never_began_has_a_page_with_its_failure(tmp_path):
 
 
 def test_the_soak_begins_with_the_newest_release():
-    assert RELEASES[-1] == limits.SOAK_PREVIOUS_RELEASE
+    assert PREVIOUS == limits.SOAK_PREVIOUS_RELEASE
 
 
 def imitated(folder, *nodes):
@@ -239,7 +239,7 @@ async def test_each_node_starts_with_the_other_release(tmp_path, step, name):
     assert started == [name, name]
 
 
-@pytest.mark.parametrize(("release", "commands"), [(V0_6, [("downgrade", "new")]), (V0_7, [])])
+@pytest.mark.parametrize(("release", "commands"), [(V0_6, [("downgrade", "new")]), (PREVIOUS, [])])
 async def test_a_stopped_node_is_downgraded_for_a_release_with_another_format(tmp_path, release, commands):
     node, done = AsyncMock(exit_status=0), []
     soak = imitated(tmp_path, node)

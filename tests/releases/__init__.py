@@ -12,12 +12,17 @@ from tests.forks import STELE, STELED, environment_of, template_of
 from tests.house.tree import ROOT
 from tests.required import lacking
 
-RELEASES = ("573f9a10", "25dc6615", "4deb6e8f", "23afcceb", "c7659dbe", "c12fb0a5", "39322a48", "c50c2554")
-FIRST, _, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7 = RELEASES
+RELEASES = (
+    *("573f9a10", "25dc6615", "4deb6e8f", "23afcceb", "c7659dbe"),
+    *("c12fb0a5", "39322a48", "c50c2554", "2e750eca"),
+)
+FIRST, _, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8 = RELEASES
 PREVIOUS = RELEASES[-1]
 ROLLING = RELEASES[1:]
 """The releases whose nodes can share a cluster with today's."""
 DATA = Path(__file__).with_name("data")
+SURFACE = DATA / f"{PREVIOUS}.surface"
+"""The names that the last release's manual shows. Those of earlier releases are not promised."""
 
 TREES = ROOT / "var" / "releases"
 """All processes and runs share the trees, so that each module is compiled once."""

@@ -10,7 +10,7 @@ from stele.wire.acts import ONLY_READABLE
 from stele.wire.notices import is_notice
 from tests.house.tree import ROOT
 from tests.node.served import ServedNode
-from tests.releases import V0_2, V0_4, python, tree_of
+from tests.releases import PREVIOUS, V0_2, python, tree_of
 
 pytestmark = pytest.mark.system
 
@@ -23,7 +23,7 @@ def node(tmp_path_factory):
         yield served
 
 
-@pytest.mark.parametrize("release", [V0_4, "today"])
+@pytest.mark.parametrize("release", [PREVIOUS, "today"])
 def test_a_program_that_stops_at_warnings(node, release):
     tree = ROOT if release == "today" else tree_of(release)
     python(tree, Path(__file__).parent / "programs/careful.py", node.url, node.ledger(release))

@@ -40,7 +40,7 @@ from tests.node.qldb.journals import SETTINGS, use_account
 from tests.node.trust.test_timestamping import Authority
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
-from tests.releases import V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, outside, python, services, tree_of
+from tests.releases import V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8, outside, python, services, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.services import MIRROR, PAYMENTS
 from tests.releases.writing import stored_writes, writing
@@ -221,7 +221,7 @@ def members(release, tmp_path, monkeypatch, aws):
         stack.enter_context(other.running())
         stack.enter_context(members.running())
         features(release, "past")
-        if release in (V0_4, V0_5, V0_6, V0_7):
+        if release in (V0_4, V0_5, V0_6, V0_7, V0_8):
             for series in (LOGS, ARCHIVE):
                 run(release, "stele.cli", f"period rotate {series} --by day --keep-days 30")
         members.stop_everything()
@@ -268,7 +268,7 @@ def move_under_writes(members, release):
     with writing(tree_of(members.release), Path("policy"), map(members.url, members.voters)) as writer:
         for node_id in members.http:
             members.stop(node_id)
-            if release not in (None, V0_7):
+            if release not in (None, V0_7, V0_8):
                 commands.steled("downgrade", members.root / node_id)
             if release is not None:
                 run(release, "node.cli.main", f"fsck {members.root / node_id}")
@@ -561,12 +561,12 @@ def check_receipt_of_changes(release):
     changes = "SELECT key, operation FROM changes() WHERE table_name = 'moves'"
     options = "changes.receipt --policy policy"
     run(release, "stele.cli", f'receipt query {PAYMENTS} "{changes}" --cosigned -o {options}')
-    for tree in (*map(tree_of, (V0_4, V0_5, V0_6, V0_7)), None):
+    for tree in (*map(tree_of, (V0_4, V0_5, V0_6, V0_7, V0_8)), None):
         python(tree, "-c", "from stele.cli.offline.main import console; console()", *options.split())
 
 
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize("release", [V0_4, V0_5, V0_6, V0_7])
+@pytest.mark.parametrize("release", [V0_4, V0_5, V0_6, V0_7, V0_8])
 def test_every_feature_moves_forward_back_and_forward_under_writes(release, members, aws, destinations):
     with services_in_use(members, aws, destinations) as (move, payer), connect() as client:
         load_seats(payer)

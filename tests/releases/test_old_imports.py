@@ -1,73 +1,15 @@
-"""Every module of every release imports, with each of its names that still exists."""
+"""The names in the table of moved names import."""
 
-import ast
 import inspect
-from functools import cache
 from importlib import import_module
 from pkgutil import resolve_name
 
 import pytest
 
 from stele.format.old_names import MOVED
-from tests.house.tree import ROOT
-from tests.releases import RELEASES, python, tree_of
+from tests.releases import python
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
-
-REMOVED = {
-    "stele.cli.columns": {"is_number", "value_of"},
-    "stele.cli.drill_desk": {"Looked"},
-    "stele.cli.sinks": {"Following"},
-    "stele.cli.tables": {"TableRules"},
-    "stele.client.indexes": {"Indexes"},
-    "stele.gateway.scanning": {"Token"},
-    "stele.query.ranges": {"below"},
-    "stele.query.values": {"comparable"},
-    "stele.sink.changes": {"name_of"},
-    "stele.source.survey": {"Survey"},
-    "stele.source.tables": {"check_names", "describe"},
-}
-"""Names that no longer exist, although another module uses the same word for something else."""
-
-
-def defined_by(statement):
-    match statement:
-        case ast.FunctionDef() | ast.AsyncFunctionDef() | ast.ClassDef():
-            return [statement.name]
-        case ast.Assign(value=ast.Call(func=ast.Name(id="TypeVar"))):
-            return []
-        case ast.Assign():
-            parts = (part for target in statement.targets for part in ast.walk(target))
-            return [each.id for each in parts if isinstance(each, ast.Name)]
-        case ast.AnnAssign(target=ast.Name(id=name)):
-            return [name]
-    return []
-
-
-@cache
-def modules_in(tree):
-    """The names that each module defines, except the private ones."""
-    found = {}
-    for path in (tree / "sdk/stele").rglob("*.py"):
-        module = ".".join(path.relative_to(tree / "sdk").with_suffix("").parts).removesuffix(".__init__")
-        names = (name for each in ast.parse(path.read_bytes()).body for name in defined_by(each))
-        if path.stem != "__main__":
-            found[module] = {name for name in names if not name.startswith("_")}
-    return found
-
-
-@pytest.mark.system
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_modules_of_a_release_import_with_their_names(release):
-    existing = set().union(*modules_in(ROOT).values())
-    released = modules_in(tree_of(release))
-    assert "stele.client" in released
-    lacking = []
-    for old, names in released.items():
-        module = import_module(old)
-        kept = (names & existing) - REMOVED.get(old, set())
-        lacking += [f"{old}.{name}" for name in kept if not hasattr(module, name)]
-    assert not lacking, f"add to stele/format/old_names.py: {sorted(lacking)}"
 
 
 def test_each_entry_of_the_table_leads_to_the_present_object():

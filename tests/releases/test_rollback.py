@@ -18,7 +18,7 @@ from stele.client import BlockingClient
 from storage.check import fsck
 from tests import commands
 from tests.cluster.members import LEDGER, NODE_MODULE, Members
-from tests.releases import V0_5, V0_6, V0_7, python, tree_of
+from tests.releases import V0_5, V0_6, V0_7, V0_8, python, tree_of
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
 
@@ -66,7 +66,7 @@ def lead(members, node_id):
 
 
 def has_older_format(tree):
-    return tree not in (None, tree_of(V0_7))
+    return tree not in (None, tree_of(V0_7), tree_of(V0_8))
 
 
 def prepare_return(data_dir, tree):
@@ -147,7 +147,7 @@ def check_restore(backup, tree, writer, policy):
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
-    "release", [V0_7, *(pytest.param(each, marks=pytest.mark.extended) for each in (V0_6, V0_5))]
+    "release", [V0_8, *(pytest.param(each, marks=pytest.mark.extended) for each in (V0_7, V0_6, V0_5))]
 )
 def test_a_cluster_moves_forward_back_and_forward_under_writes(release, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "memory"))

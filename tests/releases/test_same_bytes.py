@@ -23,7 +23,7 @@ from storage.versions.downgrade import downgrade
 from storage.versions.format_upgrade import silent
 from tests.forks import environment_of
 from tests.house.tree import ROOT
-from tests.releases import V0_6, V0_7, python_command, tree_of
+from tests.releases import V0_6, V0_8, python_command, tree_of
 from tests.releases.same_bytes import replica
 from tests.releases.same_bytes.entries import MAIN, TABLES, Entries
 from tests.releases.same_bytes.replica import Report, Run, Step
@@ -49,7 +49,7 @@ COMMITS = {
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(each, marks=pytest.mark.extended) for each in range(1, 6))]
 )
-@pytest.mark.parametrize("release", [V0_7, V0_6])
+@pytest.mark.parametrize("release", [V0_8, V0_6])
 def test_both_versions_make_the_same_bytes_and_open_each_others_stores(release, seed, tmp_path):
     runs, main_number = drawn(random.Random(seed), tmp_path / "leader")
     stores = [tmp_path / "first", tmp_path / "second"]
@@ -61,7 +61,7 @@ def test_both_versions_make_the_same_bytes_and_open_each_others_stores(release, 
                 :4000
             ]
         for key in sorted(old.rows.keys() | new.rows.keys()):
-            if release == V0_7 or is_shared(key):
+            if release == V0_8 or is_shared(key):
                 assert new.rows.get(key) == old.rows.get(key), f"row {key} after entry {len(run.steps)}"
         if release == V0_6:
             check_old_map(old.rows, main_number, run.ending)

@@ -1,23 +1,14 @@
-"""Names, arguments, flags, settings, routes and metrics of the releases still exist."""
+"""Names, arguments, flags, settings, routes and metrics of the last release still exist."""
 
 import pkgutil
 from functools import cache
 
 import pytest
 
-from tests.releases import DATA, FIRST, RELEASES
+from tests.releases import SURFACE
 from tests.releases.programs.surface import members, surface
 
 current = cache(surface)
-
-CHANGED_AFTER_THE_FIRST = {
-    # It takes both forms, which no signature shows: programs/application.py calls it.
-    *("Ledger.transact", "BlockingLedger.transact"),
-    # The releases disagree on these constructors, which only the library calls. Their members are pinned.
-    *("Ledger", "TransactionStatus", "AuditReport", "ExportReport", "Information", "Mark"),
-    # Steps inside the verifier and the JSON reader, which no package exported.
-    *("Chain.restore", "Moment.covers", "Erasures.claim", "History.append", "History.restore_key", "settle"),
-}
 
 ENUM_ARGUMENTS = {"value", "names", "qualname", "boundary"}
 """The constructor of an enumeration is Python's, and its signature depends on the version."""
@@ -36,11 +27,9 @@ def lookup(name):
     return set(found[name]) if name in found else None
 
 
-def breaks(listing, exempt=()):
+def breaks(listing):
     for line in listing.splitlines():
         name, _, items = line.partition("\t")
-        if name.partition(":")[2] in exempt:
-            continue
         old, new = set(items.split()), lookup(name)
         if new is None:
             yield f"{name} is gone"
@@ -53,11 +42,8 @@ def breaks(listing, exempt=()):
 
 @pytest.mark.system
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
-@pytest.mark.parametrize("release", RELEASES)
-def test_the_surface_of_a_release_remains(release):
-    found = list(
-        breaks((DATA / f"{release}.surface").read_text(), CHANGED_AFTER_THE_FIRST if release == FIRST else ())
-    )
+def test_the_surface_of_the_last_release_remains():
+    found = list(breaks(SURFACE.read_text()))
     assert not found, "\n".join(found)
 
 

@@ -16,7 +16,7 @@ from tests.background_work import until_built
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
 from tests.forks import environment_of
-from tests.releases import FIRST, PREVIOUS, RELEASES, ROLLING, V0_2, V0_3, python, tree_of
+from tests.releases import FIRST, PREVIOUS, ROLLING, V0_2, V0_3, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
@@ -43,17 +43,9 @@ def cluster_of(release, folder):
     return members.running()
 
 
-@pytest.mark.parametrize(
-    ("client", "nodes"),
-    [
-        (None, None),
-        (None, PREVIOUS),
-        *(pytest.param(None, each, marks=pytest.mark.extended) for each in RELEASES[:-1]),
-        pytest.param(FIRST, FIRST, marks=pytest.mark.extended),
-    ],
-)
-def test_a_program_of_the_first_release_works(client, nodes, tmp_path):
-    with cluster_of(nodes, tmp_path) as members:
+@pytest.mark.parametrize("client", [None, PREVIOUS])
+def test_a_program_works_with_both_clients(client, tmp_path):
+    with cluster_of(None, tmp_path) as members:
         python(
             client and tree_of(client), PROGRAMS / "application.py", members.url(members.settled()), tmp_path
         )
