@@ -5,18 +5,22 @@ import pytest
 pytestmark = pytest.mark.system
 
 
-def test_a_wrong_path_makes_no_key_in_silence(stele, ledger, tmp_path):
+def test_a_wrong_path_makes_no_key_and_signs_nothing(stele, ledger, tmp_path):
     path = tmp_path / "ada.pem"
     ada = "--sign-as", "ada", "--key-file", path
     assert (stele("approval", "sign", ledger, "0" * 32, *ada).code, path.exists()) == (1, False)
-    for is_new in (True, False):
-        put = stele("document", "put", ledger, "t", "k", "{}", *ada)
-        assert (put.code, str(path) in put.err) == (0, is_new)
+    put = "document", "put", ledger, "t", "k", "{}", *ada
+    assert (stele(*put).code, path.exists()) == (1, False)
+    key = stele("approval", "key", *ada, "-o", "json").json["key"]
+    assert stele(*put).code == 0
+    written = stele("document", "get", ledger, "t", "k", "-o", "json").json
+    assert (written["version"], written["signers"]) == (0, [key])
 
 
 def test_an_attachment_drops_a_signature_only_on_request(stele, ledger, tmp_path, monkeypatch):
     monkeypatch.setenv("STELE_SIGN_AS", "ada")
     monkeypatch.setenv("STELE_KEY_FILE", str(tmp_path / "ada.pem"))
+    assert stele("approval", "key").code == 0
     (tmp_path / "scan").write_bytes(b"scan")
     attach = "attachment", "put", ledger, "t", "k", tmp_path / "scan"
     new = stele(*attach, "--data", "{}")

@@ -32,7 +32,7 @@ class Author:
         """Load the signing key; None without --sign-as and --key-file. Raises UsageError and InputError."""
         if self.sign_as is None and self.key_file is None:
             return None
-        return self.needed_key("warn")
+        return self.needed_key()
 
     def needed_key(self, if_missing: IfMissing = "refuse") -> SigningKey:
         """Load the signing key. Raises UsageError if --sign-as or --key-file is missing, and InputError."""
@@ -52,7 +52,10 @@ def signing_key(name: str, path: Path, if_missing: IfMissing = "warn") -> Signin
 
     is_missing = not is_key_uri(path) and not os.path.exists(path)
     if is_missing and if_missing == "refuse":
-        raise InputError(f"{path.absolute()} does not exist: give the key file of an approver")
+        raise InputError(
+            f"{path.absolute()} does not exist: give the key file of {name}. If {name} has no key yet, "
+            "create one with stele approval key and the same --sign-as and --key-file"
+        )
     try:
         key = SigningKey(name, load_or_create_key(path))
     except (PrivateKeyInvalid, InvalidNote) as error:
