@@ -176,7 +176,7 @@ class Metrics:
         )
         self.qldb_reruns = Counter(
             "stele_qldb_suspected_reruns",
-            "Commits of QLDB's drivers that may repeat a commit whose response was lost.",
+            "Commits of QLDB's drivers that were refused as possible reruns after a lost response.",
             registry=self.registry,
         )
         self.requests_in_flight = Gauge(

@@ -180,12 +180,6 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} fails to answer requests"
           action: "Its log has the reason"
-      - alert: SteleQldbRerun
-        expr: sum by (instance) (increase(stele_qldb_suspected_reruns_total[1h])) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "A driver of QLDB may have committed a transaction twice on {{ $labels.instance }}"
-          action: "Compare the two transactions that its log names (docs/qldb/drivers.md, Lost responses)"
       - alert: SteleDenials
         expr: sum by (instance) (rate(stele_http_denials_total[5m])) > 1
         for: 5m

@@ -4,18 +4,6 @@ evaluation_interval: 15s
 tests:
   - interval: 15s
     input_series:
-      - {series: 'stele_qldb_suspected_reruns_total{instance="n0"}', values: "0x8 1x8"}
-    alert_rule_test:
-      - {alertname: SteleQldbRerun, eval_time: 1m, exp_alerts: []}
-      - alertname: SteleQldbRerun
-        eval_time: 3m
-        exp_alerts:
-          - exp_labels: {severity: warning, instance: n0}
-            exp_annotations:
-              summary: "A driver of QLDB may have committed a transaction twice on n0"
-              action: "Compare the two transactions that its log names (docs/qldb/drivers.md, Lost responses)"
-  - interval: 15s
-    input_series:
       - {series: 'up{job="stele", instance="n0"}', values: "1x40"}
       - {series: 'up{job="stele", instance="n1"}', values: "1 1 1 1 0x40"}
       - {series: 'stele_raft_role{job="stele", instance="n0", role="leader"}', values: "1x12 0x40"}

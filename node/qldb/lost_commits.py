@@ -1,13 +1,14 @@
 """Keeps a driver from committing a transaction again after it has lost the response to the commit.
 
 Such a driver aborts directly after the commit, and then reruns the transaction, perhaps in another session.
+The protocol has no id for a call, so for 30 seconds the leader refuses these writing commits of that
+principal in that ledger:
 
-For the next 30 seconds, the leader checks the writing commits of that principal in that ledger:
-
-- A commit with the same statements and values is refused, unless it gives the same documents the same
-  contents. In that case, it is committed and reported.
-- A commit that has the same statements with other values, or is the session's next commit, is committed and
-  reported.
+- The first commit that begins with the same statement and values. It is taken for the rerun.
+- Every commit with the same statements and values as the lost commit or its rerun, because a refusal can get
+  lost too.
+- Until the rerun is seen, one commit that has the same statements with other values, or is the session's next
+  commit. A function may generate its values, but the commit may also be an unrelated call.
 """
 
 from __future__ import annotations
@@ -18,8 +19,6 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-import structlog
-
 from node.qldb.errors import QldbError
 from node.qldb.sessions import Fingerprint, Session
 
@@ -29,22 +28,29 @@ REMEMBERED_MAX = 3_000
 _POOLS_WITH_ABORTS = re.compile(r"Driver for (Python v[0-2]|(Java|Node\.js) v[01]|\.NET v0)\.")
 """Matches user agents of drivers that send an abort to test each session taken from their pool."""
 
-_log = structlog.get_logger("node.qldb")
-
 
 @dataclass
 class _Lost:
     session: Session
     commit: Fingerprint
     aborted_s: float
-    awaits_rerun: bool = True
+    rerun: Fingerprint | None = None
+    refuses_similar: bool = True
+
+    def is_rerun_by(self, transaction: Fingerprint) -> bool:
+        is_awaited = self.rerun is None and transaction.begun_s >= self.aborted_s
+        return is_awaited and transaction.first_statement == self.commit.first_statement
+
+    def is_similar(self, session: Session, transaction: Fingerprint) -> bool:
+        is_awaited = self.rerun is None and self.refuses_similar and transaction.begun_s >= self.aborted_s
+        return is_awaited and (transaction.texts == self.commit.texts or session is self.session)
 
 
 class LostCommits:
     """The recent commits whose responses were probably lost. Belongs to one event loop."""
 
-    def __init__(self, count_rerun: Callable[[], None]) -> None:
-        self._count_rerun = count_rerun
+    def __init__(self, count_refusal: Callable[[], None]) -> None:
+        self._count_refusal = count_refusal
         self._lost: deque[_Lost] = deque(maxlen=REMEMBERED_MAX)
 
     def note_abort(self, session: Session, user_agent: str) -> None:
@@ -53,40 +59,40 @@ class LostCommits:
             session.last_write = None
 
     def check(self, session: Session, write: Fingerprint) -> None:
-        """Raise QldbError if `write` reruns a commit whose response was probably lost, and writes new data.
+        """Raise QldbError if `write` may rerun a commit whose response was probably lost."""
+        recent = self._of_sender(session)
+        if lost := next((each for each in recent if each.is_rerun_by(write)), None):
+            lost.rerun = write
+        if lost := next((each for each in recent if each.commit.statements == write.statements), None):
+            raise self._refusal(
+                f"transaction {lost.commit.id} has already committed these statements, and its response "
+                "was probably lost. This repetition was not committed. Do not repeat the call, unless "
+                f"you mean to write twice: then wait {REMEMBERED_S:g} seconds"
+            )
+        for lost in recent:
+            if lost.rerun is not None and lost.rerun.statements == write.statements:
+                raise self._doubt(lost, f"wait {REMEMBERED_S:g} seconds, and repeat the call")
+        for lost in recent:
+            if lost.is_similar(session, write):
+                lost.refuses_similar = False
+                raise self._doubt(lost, "repeat the call")
 
-        A rerun that writes exactly the same contents is harmless, and is allowed. The commit stays
-        remembered, as the refusal can get lost too.
-        """
+    def note_read(self, session: Session, read: Fingerprint) -> None:
+        """Record a read-only commit: it may be a rerun that has found its first run's write."""
         for lost in self._of_sender(session):
-            if lost.commit.statements == write.statements and lost.commit.contents != write.contents:
-                lost.awaits_rerun = False
-                raise QldbError(
-                    "BadRequestException",
-                    f"transaction {lost.commit.id} has already committed these statements, and its response "
-                    "was probably lost. This repetition was not committed. Do not repeat the call, unless "
-                    f"you mean to write twice: then wait {REMEMBERED_S:g} seconds",
-                )
+            if lost.session is session and lost.is_rerun_by(read):
+                lost.rerun = read
 
-    def note_commit(self, session: Session, write: Fingerprint | None) -> None:
-        """Record a commit, and log a warning if it seems to repeat a commit whose response was lost.
+    def _doubt(self, lost: _Lost, advice: str) -> QldbError:
+        return self._refusal(
+            f"this transaction was not committed, because it may be the driver's rerun of transaction "
+            f"{lost.commit.id}, which is committed, and whose response was probably lost. Check whether the "
+            f"ledger has this call's write. Only if it has not, {advice}"
+        )
 
-        `write` is None for a read-only transaction.
-        """
-        session.last_write = write
-        for lost in self._of_sender(session):
-            is_alike = write is not None and write.texts == lost.commit.texts
-            if lost.awaits_rerun and (is_alike or lost.session is session):
-                lost.awaits_rerun = False
-                if write is not None:
-                    self._count_rerun()
-                    _log.warning(
-                        "a driver may have committed a transaction twice: compare both transactions",
-                        ledger=session.ledger,
-                        first=lost.commit.id,
-                        second=write.id,
-                    )
-                return
+    def _refusal(self, message: str) -> QldbError:
+        self._count_refusal()
+        return QldbError("BadRequestException", message)  # No driver retries after this error.
 
     def _of_sender(self, session: Session) -> list[_Lost]:
         now_s = asyncio.get_running_loop().time()

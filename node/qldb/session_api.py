@@ -242,11 +242,14 @@ class SessionCommands:
         session.begun_commit = asked.transaction_id
         try:
             async with self.transactions.using(found.id, session.ledger, session.principal) as transaction:
-                write = None if transaction.only_reads else found.fingerprint()
-                if write is not None:
-                    self.lost_commits.check(session, write)
+                fingerprint, writes = found.fingerprint(), not transaction.only_reads
+                if writes:
+                    self.lost_commits.check(session, fingerprint)
                 await self._write(call, transaction, found)
-                self.lost_commits.note_commit(session, write)
+                if writes:
+                    session.last_write = fingerprint
+                else:
+                    self.lost_commits.note_read(session, fingerprint)
         except (SessionUnknown, SessionExpired) as error:
             raise _ended(asked.transaction_id, error) from error
         finally:

@@ -50,12 +50,13 @@ Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex | R
 
 
 class Fingerprint(NamedTuple):
-    """Hashes of a transaction's statements with and without their values, and of what it writes."""
+    """Hashes of a transaction's statements. Only `texts` is without their values."""
 
     id: str
+    begun_s: float
+    first_statement: int
     statements: int
     texts: int
-    contents: int
 
 
 @dataclass(eq=False)
@@ -63,7 +64,7 @@ class Open:
     """A QLDB driver's open transaction. The journal records its commit under the same `id`."""
 
     id: bytes
-    expires_s: float = field(init=False)
+    begun_s: float = field(init=False)
     digest: bytes = field(init=False)
     statements: list[Statement] = field(default_factory=list)
     writers: dict[tuple[str, str], list[int]] = field(default_factory=dict)
@@ -84,10 +85,10 @@ class Open:
 
     def __post_init__(self) -> None:
         self.digest = commit_digest.begin(self.text)
-        self.expires_s = asyncio.get_running_loop().time() + QLDB_TRANSACTION_LIFETIME_S
+        self.begun_s = asyncio.get_running_loop().time()
 
     def is_expired(self) -> bool:
-        return asyncio.get_running_loop().time() >= self.expires_s
+        return asyncio.get_running_loop().time() >= self.begun_s + QLDB_TRANSACTION_LIFETIME_S
 
     def clear(self) -> None:
         """Free the buffers of a transaction that has ended or expired."""
@@ -104,9 +105,10 @@ class Open:
     def fingerprint(self) -> Fingerprint:
         return Fingerprint(
             self.text,
+            self.begun_s,
+            hash(tuple([each.digest for each in self.statements[:1]])),
             hash(tuple([each.digest for each in self.statements])),
             hash(tuple([each.text for each in self.statements])),
-            hash(frozenset(self.hashes.items())),
         )
 
     @property

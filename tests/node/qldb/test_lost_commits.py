@@ -1,5 +1,7 @@
 """A driver that has lost the response to its commit aborts, and runs the transaction again."""
 
+import re
+
 import pytest
 from botocore.exceptions import ClientError
 
@@ -10,6 +12,7 @@ from tests.node.served import ServedNode
 pytestmark = pytest.mark.system
 
 INSERT = "INSERT INTO cars ?"
+BALANCE = "SELECT VALUE balance FROM cars WHERE n = ?"
 
 
 @pytest.fixture(scope="module")
@@ -61,25 +64,105 @@ def test_each_repetition_is_refused_in_that_ledger(node):
             each.run(INSERT, "{n: 1}")
     Driver(node.url, node.ledger("other")).run(INSERT, "{n: 1}")
     driver.run(INSERT, "{n: 2}")
-    assert (len(driver.run("SELECT * FROM cars")), reruns(node)) == (2, before)
+    assert (len(driver.run("SELECT * FROM cars")), reruns(node)) == (2, before + 2)
 
 
-def test_a_rerun_with_other_values_is_counted_once(node):
-    driver, before = Driver(node.url, node.ledger("counted")), reruns(node)
-    for count, each in enumerate((driver, Driver(node.url, "counted")), 1):
-        commit_unnoticed(driver, INSERT, f"{{n: {count}}}")
-        each.run(INSERT, "{n: 8}")
-        each.run(INSERT, "{n: 9}")
-        assert reruns(node) == before + count
+@pytest.mark.parametrize("is_same_session", [True, False])
+def test_one_insert_of_other_values_is_refused_and_can_be_repeated(node, is_same_session):
+    driver = Driver(node.url, name := node.ledger(f"new-{is_same_session}".lower()))
+    first = commit_unnoticed(driver, INSERT, "{n: 1}")
+    driver = driver if is_same_session else Driver(node.url, name)
+    with pytest.raises(ClientError, match=f"BadRequestException.*{first}"):
+        driver.run(INSERT, "{n: 2}")
+    assert driver.run("SELECT VALUE n FROM cars") == [1]
+    driver.run(INSERT, "{n: 2}")
+    assert len(driver.run("SELECT * FROM cars")) == 2
 
 
-def test_only_an_idempotent_update_runs_again(node):
-    driver = Driver(node.url, node.ledger("updated"))
-    driver.run(INSERT, "{n: 1}")
-    for statement in ("UPDATE cars SET n = 2 WHERE n = 1", "UPDATE cars SET n = 5"):
-        commit_unnoticed(driver, statement)
-        driver.run(statement)
-    first = commit_unnoticed(driver, "UPDATE cars SET n = n + 1")
+def test_the_next_write_of_the_session_is_refused_whatever_its_statements(node):
+    driver = Driver(node.url, node.ledger("branch"))
+    first = commit_unnoticed(driver, INSERT, "{n: 1}")
+    Driver(node.url, "branch").run("UPDATE cars SET colour = 'red'")
     with pytest.raises(ClientError, match=first):
         driver.run("UPDATE cars SET n = n + 1")
-    assert driver.run("SELECT * FROM cars WHERE n = 6")
+    assert driver.run("SELECT VALUE n FROM cars") == [1]
+
+
+@pytest.mark.parametrize("change", ["5", "n + 1"])
+def test_an_update_is_not_repeated(node, change):
+    driver = Driver(node.url, node.ledger(f"updated-{len(change)}"))
+    driver.run(INSERT, "{n: 4}")
+    first = commit_unnoticed(driver, statement := f"UPDATE cars SET n = {change}")  # noqa: S608
+    with pytest.raises(ClientError, match=first):
+        driver.run(statement)
+    assert driver.run("SELECT VALUE data.n FROM history(cars)") == [4, 5]
+
+
+def begin_payment(driver, account):
+    transaction = driver.begin()
+    (balance,) = transaction.execute(BALANCE, f"{account}")
+    transaction.execute("UPDATE cars SET balance = ? WHERE n = ?", f"{balance - 30}", f"{account}")
+    return transaction
+
+
+def bank(node, name):
+    """Three sessions of a ledger with two accounts."""
+    drivers = [Driver(node.url, ledger) for ledger in [node.ledger(name, "cars")] * 3]
+    drivers[0].run("CREATE INDEX ON cars (n)")
+    drivers[0].run(INSERT, "[{n: 1, balance: 100}, {n: 2, balance: 100}]")
+    return drivers
+
+
+def pay_unnoticed(driver, account):
+    begin_payment(driver, account).commit()
+    driver.send("AbortTransaction")
+
+
+def refuse_payment(driver, account):
+    with pytest.raises(ClientError, match="BadRequestException") as refused:
+        begin_payment(driver, account).commit()
+    driver.send("AbortTransaction")
+    return refused.value
+
+
+def test_a_payment_is_made_once_even_if_the_refusals_are_lost_too(node, monkeypatch):
+    drivers = bank(node, "payment")
+    pay_unnoticed(drivers[0], 1)
+    refusals = [refuse_payment(each, 1) for each in drivers]
+    assert drivers[0].run(BALANCE, "1") == [70]
+    begin_payment(drivers[0], 2).commit()
+    waited_s = float(re.search(r"wait (\d+) seconds", str(refusals[-1]))[1])
+    monkeypatch.setattr(lost_commits, "REMEMBERED_S", lost_commits.REMEMBERED_S - waited_s)
+    begin_payment(drivers[0], 1).commit()
+    assert drivers[0].run(BALANCE, "1") == [40]
+
+
+def test_other_calls_do_not_let_the_rerun_of_a_payment_pass(node):
+    first, second, third = bank(node, "threads")
+    running = begin_payment(second, 2)
+    pay_unnoticed(first, 1)
+    running.commit()
+    first.run(BALANCE, "2")
+    refuse_payment(second, 2)
+    begin_payment(second, 2).commit()
+    refuse_payment(third, 1)
+    assert [first.run(BALANCE, each) for each in "12"] == [[70], [40]]
+
+
+def test_each_lost_response_has_its_own_refusal(node):
+    drivers = bank(node, "several")[:2]
+    for each in [begin_payment(driver, account) for account, driver in enumerate(drivers, 1)]:
+        each.commit()
+    for each in drivers:
+        each.send("AbortTransaction")
+    for account in (2, 1):
+        refuse_payment(drivers[0], account)
+    assert [drivers[0].run(BALANCE, each) for each in "12"] == [[70], [70]]
+
+
+def test_nothing_is_refused_after_a_rerun_that_finds_its_write(node):
+    driver = bank(node, "found")[0]
+    pay_unnoticed(driver, 1)
+    driver.run(BALANCE, "1")
+    begin_payment(driver, 1).commit()
+    assert driver.run(BALANCE, "1") == [40]
