@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import NamedTuple, assert_never
@@ -14,8 +13,8 @@ from node.access.roles import require
 from node.problems import Problem
 from node.service.counters import Counters
 from node.service.declaring import Declaring, with_fitting_defaults
+from node.service.index_builds import IndexBuild
 from node.service.sender import Sender
-from node.service.stored_refusals import is_of_one_document
 from node.service.views import Views
 from node.service.writer import (
     Definition,
@@ -176,68 +175,22 @@ class SchemaChanges:
     ) -> Defined:
         ledger, store = read.ledger, self.views.store
         command = index_creation(ledger, change.table, change, origin)
-        known = same_index(store.view(ledger), change.table, change)
-        if (
-            known is not None and known.state == "failed"
-        ):  # It stays if the leader was lost during an attempt.
-            await self._drop(sender, command, known.created_seq)
+        build = IndexBuild(self.writer, sender, command)
+        waits = waits or build.restricts_writes
+        await build.drop_if_failed(same_index(store.view(ledger), change.table, change))
         outcome = await self.writer.define(command, sender.principal, sender.import_id())
         if change.is_optional and isinstance(outcome, Refused) and outcome.reason == "index-exists":
             known = same_index(store.view(ledger), change.table, change)
             if known is None:
                 detail = f"index {change.name!r} exists with another definition: drop it, or use another name"
                 raise Problem("index-exists", detail)
-            await self._build(sender, command, known.created_seq, waits)
+            if waits:
+                await build.wait(known.created_seq, limits.QUERY_TIMEOUT_S)
             return Defined(b"", store.view(ledger).seq)
         block = committed(self.writer.accepted(command, outcome))
-        await self._build(sender, command, block.seq, waits)
+        if waits:
+            await build.wait(block.seq, limits.QUERY_TIMEOUT_S)
         return self._defined(sender, read, change.table, block)
-
-    async def _build(
-        self, sender: Sender, command: commands.CreateIndex, created_seq: int, waits: bool
-    ) -> None:
-        """Wait until an index is built, if it is unique or provable, or if `waits` is true.
-
-        If documents violate the index, drops the index and raises Problem. Also raises Problem on a timeout.
-        """
-        is_provable = isinstance(command, commands.CreateProvableIndex)
-        if not (waits or command.unique or is_provable):
-            return
-        cause = "a document does not fit it" if is_provable else "documents have equal values"
-        state, detail = "building", ""
-        try:
-            async with asyncio.timeout(limits.QUERY_TIMEOUT_S):
-                while state == "building":
-                    await asyncio.sleep(limits.INDEX_POLL_S)
-                    indexes = self.views.store.view(command.ledger).indexes(command.table)
-                    found = [each for each in indexes if each.created_seq == created_seq]
-                    state, detail = (found[0].state, found[0].detail) if found else ("dropped", "")
-        except TimeoutError:
-            raise Problem(
-                "index-building",
-                f"index {command.index!r} is still being built, which fails if {cause}: "
-                "`stele index list` shows its state",
-            ) from None
-        if state != "failed":
-            return
-        await self._drop(sender, command, created_seq)
-        slug = "constraint-violation" if is_provable and is_of_one_document(detail) else "unique-violation"
-        if not sender.principal.may("read", command.ledger, command.table):
-            detail = cause
-        raise Problem(
-            slug,
-            f"index {command.index!r} was not created: {detail}",
-            table=command.table,
-            constraint=command.index,
-        )
-
-    async def _drop(self, sender: Sender, command: commands.CreateIndex, created_seq: int) -> None:
-        """Drop the index that block `created_seq` has defined."""
-        origin = self.writer.origin(*self.writer.new_stamp(), command.by, command.ledger_id)
-        drop = commands.DropIndex(
-            command.ledger, command.table, command.index, *origin, created_seq=created_seq
-        )
-        self.writer.accepted(drop, await self.writer.define(drop, sender.principal, sender.import_id()))
 
 
 def show_block(writer: Writer, sender: Sender, read: View, block: Committed) -> View | None:
