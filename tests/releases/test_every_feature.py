@@ -324,8 +324,10 @@ def revert_and_encrypt():
         assert client.ledger("bank").get("visits", "expired").data == {"guest": "another"}
         revert("arrived", "t", "k", 0)
         assert client.ledger("arrived").get("t", "k").data == {"in": "arrived"}
-        revert("left", "t", "k", CONFLICT)
-        assert client.ledger("left").get("t", "k").data == {"in": "left"}
+        left = client.ledger("left")
+        kept = left.get("t", "k", as_of_seq=left.info().size - 1)
+        stele(f"document revert left t {kept.seq}", CONFLICT)
+        assert left.get("t", "k", as_of_seq=left.info().size - 1).data == {"in": "left"}
 
     identity = x25519.Identity.generate()
     write_private(Path("identity"), str(identity).encode())
