@@ -59,6 +59,7 @@ async def load_stream(
     """Load documents over one stream; raises BenchmarkError unless every one was acknowledged."""
     reader, writer = await asyncio.open_connection(address.host, address.port, ssl=address.tls)
     head = f"POST {path} HTTP/1.1\r\nHost: bench\r\nContent-Type: application/x-ndjson\r\n"
+    head += "Accept: application/x-ndjson\r\n"
     head += f"Idempotency-Key: {load_id}\r\nTransfer-Encoding: chunked\r\n\r\n"
     writer.write(address.authorized(head.encode()))
     try:

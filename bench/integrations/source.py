@@ -15,7 +15,7 @@ from bench.common.cluster import Cluster
 from bench.common.connection import BenchmarkError
 from bench.common.rounds import rest
 from bench.integrations.rates import BULK, Plan, Rates
-from stele.client import Ledger, Put, SteleError, Write
+from stele.client import Ledger, Put, Write
 
 TABLE = "postings"
 ROWS_A_TRANSACTION = 3
@@ -88,9 +88,7 @@ async def _write_many(ledger: Ledger, file: Path) -> None:
         puts = (Put(TABLE, each["key"], each["data"]) for each in map(json.loads, lines))
         writes = map(Write, iter(lambda: list(islice(puts, ROWS_A_TRANSACTION)), []))
         while batch := list(islice(writes, _WRITES_A_REQUEST)):
-            for outcome in await ledger.write_many(batch):
-                if isinstance(outcome, SteleError):
-                    raise outcome
+            await ledger.write_many(batch)
 
 
 async def _span_s(ledger: Ledger, first_seq: int, blocks: int) -> float:

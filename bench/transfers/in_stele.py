@@ -14,7 +14,6 @@ from stele.client import (
     ConditionFailed,
     Ledger,
     Put,
-    SteleError,
     Transaction,
     TrustPolicy,
     Update,
@@ -45,9 +44,7 @@ async def _write(ledger: Ledger, work: Iterator[Transfer]) -> int:
 
 async def _write_many(ledger: Ledger, work: Iterator[Transfer]) -> int:
     writes = [Write(_operations(each)) for each in islice(work, limits.BANK_TRANSFERS_A_REQUEST)]
-    for outcome in await ledger.write_many(writes):
-        if isinstance(outcome, SteleError):
-            raise outcome
+    await ledger.write_many(writes)
     return len(writes)
 
 

@@ -14,7 +14,7 @@ from typing import Any
 
 from chaos.calls.plan import EARLY_COMMITS, OWN_CONFLICTS, Call, Step
 from stele import sql
-from stele.client import Delete, NotFound, Put, SteleError, Update, Write
+from stele.client import Delete, NotFound, Put, SteleError, Update, Write, WritesFailed
 
 TABLE = "t"
 
@@ -94,8 +94,11 @@ class Program:
         self._compete()
         first, *others = map(_operation, self._steps)
         writes = [Write([first], idempotency_key=self._key), *(Write([each]) for each in others)]
-        outcomes = await result(self._ledger.write_many(writes))
-        return [each if isinstance(each, SteleError) else None for each in outcomes]
+        try:
+            await result(self._ledger.write_many(writes))
+        except WritesFailed as failed:
+            return [each if isinstance(each, SteleError) else None for each in failed.outcomes]
+        return [None] * len(writes)
 
     async def _sql_autocommit(self) -> None:
         self._compete()

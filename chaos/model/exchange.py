@@ -50,12 +50,14 @@ class Answer(NamedTuple):
 
     @property
     def problem(self) -> str:
-        """The slug of the problem type; empty for a success."""
-        return "" if self.status < 400 else str(self.json["type"]).removeprefix("urn:stele:problem:")
+        """The slug of the problem type; empty for a success, and for the report of a bulk load."""
+        if self.status < 400 or self.body.startswith((b'{"line":', b'{"done":')):
+            return ""
+        return str(self.json["type"]).removeprefix("urn:stele:problem:")
 
     def shown(self) -> str:
         """One line with the status and the important parts of the body."""
-        if self.status >= 400:
+        if self.problem:
             return f"{self.status} {self.problem}: {self.json['detail'][:200]}"
         text = self.body[:600].decode("utf-8", "replace").strip().replace("\n", " ⏎ ")
         return f"{self.status} {text}".strip()

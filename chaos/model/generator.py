@@ -391,7 +391,10 @@ class Generator:
     def _transact(self) -> Step:
         operations = ",".join(self._operation() for _ in range(self._rng.choice((1, 1, 2, 3))))
         conditions = ",".join(self._condition() for _ in range(self._rng.choice((0, 1, 1, 2))))
-        body = f'{{"read_seq":{self._seq()},"conditions":[{conditions}],"operations":[{operations}]}}'
+        read_seq = f'"read_seq":{self._seq()},'
+        if not conditions and len(self._steps) % 8:  # Alone, it is refused.
+            read_seq = ""
+        body = f'{{{read_seq}"conditions":[{conditions}],"operations":[{operations}]}}'
         query = self._query(self._id()) if self._one_in(8) else ""
         return Step(0, "POST", f"{self._ledger()}/transactions{query}", self._headers(), body)
 

@@ -592,13 +592,19 @@ class Model:
         known = table.indexes.get(wanted.name)
         if known and known.settings != wanted.settings:
             case.refuse("index-exists")
+        if known is None and not case.problems:
+            table.indexes[wanted.name] = wanted
+            wanted.failed = bool(table.forbids({}))
+            del table.indexes[wanted.name]
+            if wanted.failed and (wanted.unique or wanted.provable):
+                case.problems |= {"unique-violation", "constraint-violation"}
+                self._catch_up(ledger)  # The index was created, and dropped.
         if case.refused():
             return
         if known is None:
             known = table.indexes[wanted.name] = wanted
             known.created = case.answer.json["created_seq"]
             ledger.block(known.created)
-            known.failed = bool(table.forbids({}))
             if case.answer.status != 201:
                 raise Wrong("a new index is 201")
         case.expect(**known.described())
@@ -1146,6 +1152,8 @@ class Model:
             accepted, refused = accepted + (not error), refused + bool(error)
             if not ended or error not in ("idempotency-key-reused", "stream-gap"):
                 self._line(ledger, load, number, wanted, problems, error, found)
+        if case.answer.status != (200 if end["done"] and not refused else 422):
+            raise Wrong("the status is 200 only if all lines are stored")
         if answered or (end["accepted"], end["refused"]) != (accepted, refused):
             raise Wrong(f"{accepted} lines were accepted and {refused} refused, none of them twice")
 
@@ -1302,6 +1310,7 @@ def _is_transaction(body: dict[str, Any]) -> bool:
         and len(conditions) <= 1000
         and all(_is_condition(each, "read_seq" in body) for each in conditions)
         and _is_seq(body.get("read_seq", 0))
+        and (bool(conditions) or "read_seq" not in body)
     )
 
 

@@ -29,6 +29,7 @@ from stele.client import (
     ConstraintViolation,
     Invalid,
     Ledger,
+    LinesRefused,
     Put,
     SteleError,
     Transaction,
@@ -36,6 +37,7 @@ from stele.client import (
     Update,
     Write,
     WriteOnceViolation,
+    WritesFailed,
 )
 
 _LEDGER = "trial-balances"
@@ -145,9 +147,10 @@ _WAYS: tuple[Callable[[Ledger, _Transfer], Awaitable[list[Returned] | None]], ..
 
 
 async def _load_again(ledger: Ledger, done: _Transfer) -> None:
-    report = await ledger.bulk([BulkLine(done.key, done.posting)], table=POSTINGS)
-    if report.refused:
-        raise WriteOnceViolation(str(report.refusals))
+    try:
+        await ledger.bulk([BulkLine(done.key, done.posting)], table=POSTINGS)
+    except LinesRefused as refused:
+        raise WriteOnceViolation(str(refused.report.refusals)) from refused
 
 
 _FORBIDDEN: dict[str, Callable[[Ledger, _Transfer], Awaitable[object]]] = {
@@ -233,10 +236,13 @@ class Balances:
 
     async def _transfer_many(self, ledger: Ledger) -> None:
         transfers = [self._next_transfer("many") for _ in range(self._rng.randint(1, _BATCH_TRANSFERS_MAX))]
+        outcomes: Sequence[Committed | SteleError]
         try:
             outcomes = await ledger.write_many([Write(each.updates) for each in transfers])
+        except WritesFailed as failed:
+            outcomes = failed.outcomes
         except SteleError as error:
-            self._refused.update(each.key for each in transfers)  # It raises only if nothing was written.
+            self._refused.update(each.key for each in transfers)  # Nothing was written.
             outcomes = [error] * len(transfers)
         for transfer, outcome in zip(transfers, outcomes, strict=True):
             if isinstance(outcome, SteleError):

@@ -10,11 +10,12 @@ import itertools
 import random
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 
 from chaos.checkers.anomaly import Anomaly
 from chaos.lab.access import TOKEN
 from chaos.trials.trial import journal_of, nodes_at, until
-from stele.client import BulkLine, Client, SteleError
+from stele.client import BulkLine, Client, LinesRefused, SteleError
 
 _LEDGER, _TABLE = "trial-loads", "lines"
 _AT_ONCE = 16
@@ -51,7 +52,8 @@ class Loads:
         ledger, key = client.ledger(_LEDGER), f"load-{number}"
         try:
             if number % 3 == 1:
-                await ledger.bulk(_lines(number, sound=False), table=_TABLE, idempotency_key=key)
+                with suppress(LinesRefused):
+                    await ledger.bulk(_lines(number, sound=False), table=_TABLE, idempotency_key=key)
             report = await ledger.bulk(_lines(number), table=_TABLE, idempotency_key=key)
             if number % 3 == 2:
                 report = await ledger.bulk(_lines(number), table=_TABLE, idempotency_key=key)

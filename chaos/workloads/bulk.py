@@ -14,7 +14,7 @@ from chaos import limits
 from chaos.history import Operation, Outcome, Write
 from chaos.workloads.client import LEDGER, TABLE, Client
 
-_CONTENT = {"Content-Type": "application/x-ndjson"}
+_CONTENT = {"Content-Type": "application/x-ndjson", "Accept": "application/x-ndjson"}
 
 
 class Load:

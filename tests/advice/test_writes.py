@@ -109,16 +109,23 @@ def test_a_file_that_has_changed_is_attached_again(books, tmp_path, size_bytes):
     assert written(books) == [{}]
 
 
+def test_an_index_of_too_large_values_is_created_again(stele, books):
+    books.put("t", "a", {"n": "x" * 5_000})
+    command = "index", "create", books.name, "t", "n", "--wait"
+    refused = stele(*command)
+    advised("(correct the documents, drop it, and create it again)", refused.err)
+    books.put("t", "a", {"n": "x"})
+    books.drop_index("t", *advised(r"index '(\w+)'", refused.err))
+    succeeds(stele(*command))
+
+
 def test_a_failed_index_is_created_again(stele, books):
     for key in "ab":
         books.put("t", key, {"n": 1})
-    command = "index", "create", books.name, "t", "n", "--unique", "--wait"
+    command = "index", "create", books.name, "t", "n", "--unique"
     refused = stele(*command)
-    with pytest.warns(Warning, match="correct the documents, drop it, and create it again"):
-        books.create_index("t", "by_n", ["n"], unique=True)
-    if "correct the documents" in refused.err:
-        books.put("t", "b", {"n": 2})
-    books.drop_index("t", *advised(r"index (\w+) cannot", refused.err))
+    assert (refused.code, books.indexes("t")) == (4, [])
+    books.put("t", *advised(r"documents 'a' and '(\w+)'", refused.err), {"n": 2})
     succeeds(stele(*command))
     assert written(books) == [{"n": 1}, {"n": 1}, {"n": 2}]
 

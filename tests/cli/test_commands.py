@@ -58,10 +58,10 @@ def test_indexes(stele: Stele, ledger: str) -> None:
     failed = stele("index", "create", ledger, "t", "a.b", "--name", "once", "--unique", "--wait")
     assert (failed.code, "documents 'k0' and 'k2' have the same a.b" in failed.err) == (4, True)
     listed = stele("index", "list", ledger, "t", "-o", "json").json
-    assert [(each["name"], each["state"]) for each in listed] == [("by_a_b_c", "ready"), ("once", "failed")]
+    assert [(each["name"], each["state"]) for each in listed] == [("by_a_b_c", "ready")]
     (advice,) = stele("index", "advise", ledger, "-o", "json").json
     assert (advice["kind"], advice["statement"]) == ("unused", "DROP INDEX by_a_b_c ON t")
-    assert stele("index", "drop", ledger, "t", "once").code == 0
+    assert stele("index", "drop", ledger, "t", "by_a_b_c").code == 0
     refused(stele("index", "drop", ledger, "t", "once"), 3, "has no index 'once'")
 
 

@@ -46,6 +46,7 @@ from stele.client import (
 from stele.verify import VerifierKey, verify_export
 from stele.verify.merkle import verify_inclusion
 from tests.client.conftest import url_of
+from tests.client.refused import report_of
 from tests.cluster.cluster import Cluster
 
 
@@ -246,13 +247,13 @@ async def test_bulk_refuses_line_by_line_and_resumes(client: Client, ledger: str
         BulkLine(key="c", data={}, table="default"),
         BulkLine(key="a", op="delete"),
     ]
-    report = await here.bulk(lines, table="cars", idempotency_key="load")
+    report = await report_of(here.bulk(lines, table="cars", idempotency_key="load"))
     assert (report.accepted, report.refused) == (4, 2)
     assert [refusal.line for refusal in report.refusals] == [2, 3]
     with pytest.raises(Gone):
         await here.get("cars", "a")
     size = (await here.info()).size
-    again = await here.bulk(lines, table="cars", idempotency_key="load")
+    again = await report_of(here.bulk(lines, table="cars", idempotency_key="load"))
     assert (again.accepted, again.duplicates, again.refused) == (4, 4, 2)
     assert (await here.info()).size == size
     with pytest.raises(NotFound):

@@ -31,6 +31,7 @@ from stele.client import (
 )
 from stele.client import limits as client_limits
 from stele.client.bulk.lines import AcknowledgementReader, Chunk, chunks_of
+from tests.client.refused import report_of
 from tests.client.served import drop, problem, serving
 
 
@@ -134,7 +135,7 @@ async def test_refused_lines_are_reported_and_do_not_stop_the_load() -> None:
         return web.Response(text=text)
 
     async with serving(handle) as url, Client([url]) as client:
-        report = await client.ledger("cars").bulk(lines(2001))
+        report = await report_of(client.ledger("cars").bulk(lines(2001)))
     assert (report.accepted, report.refused) == (1000, 1001)
     assert len(report.refusals) == client_limits.BULK_REFUSALS_KEPT_MAX
     assert (report.refusals[1].line, report.refusals[1].problem.detail) == (3, "no")

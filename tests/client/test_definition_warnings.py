@@ -44,17 +44,22 @@ async def test_a_table_is_declared_with_its_own_definitions(books, sql, name, se
 
 
 @pytest.mark.parametrize(
-    ("before", "after", "removed"),
+    ("before", "after"),
     [
-        ("n INT NOT NULL CHECK (n >= 0)", "n INT CHECK (n <= 900)", "NOT NULL.*n >= 0"),
-        ("o OBJECT<a INT, b ARRAY<INT NOT NULL>>", "o OBJECT<b ARRAY<INT>>", r"o\.a.*NOT NULL"),
-        ("a INT PRIMARY KEY, b INT", "a INT NOT NULL, b INT PRIMARY KEY", "PRIMARY KEY"),
+        ("n INT NOT NULL CHECK (n >= 0)", "n INT CHECK (n <= 900)"),
+        ("o ARRAY<INT NOT NULL>", "o ARRAY<INT>"),
+        ("a INT PRIMARY KEY, b INT", "a INT NOT NULL, b INT PRIMARY KEY"),
     ],
 )
-async def test_removed_rules_are_named(books, name, before, after, removed):
+async def test_a_constraint_is_changed_without_a_warning(books, name, before, after):
     await books.create_table(name, [before])
-    with pytest.warns(QueryNotice, match=removed):
-        await books.declare_table(name, [after])
+    assert not (await books.declare_table(name, [after])).warnings
+
+
+async def test_an_omitted_nested_field_is_named(books, name):
+    await books.create_table(name, ["o OBJECT<a INT, b INT>"])
+    with pytest.warns(QueryNotice, match=r"o\.a"):
+        await books.declare_table(name, ["o OBJECT<b INT>"])
 
 
 async def test_a_new_type_keeps_a_default_that_fits(books, sql, name):
@@ -77,14 +82,6 @@ async def test_a_numeric_column_becomes_a_key_with_its_stated_scale(books, sql, 
     await run(sql, f"CREATE TABLE {name} (n numeric)")
     with pytest.warns(QueryNotice, match="numeric"):
         await books.declare_table(name, ["n DECIMAL(38, 20) PRIMARY KEY"])
-
-
-async def test_a_failed_index_warns(books, name):
-    await books.create_table(name)
-    for key in "ab":
-        await books.put(name, key, {"n": 1})
-    with pytest.warns(QueryNotice, match="by_n"):
-        assert (await books.create_index(name, "by_n", ["n"], unique=True)).state == "failed"
 
 
 async def test_an_existing_table_that_differs_warns(books, name):

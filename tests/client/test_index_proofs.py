@@ -133,10 +133,9 @@ async def test_a_new_index_is_proved_at_once_and_others_say_why_not(client):
     await ledger.create_index("postings", "new", ["day"], provable=True)
     assert await proved(ledger, index="new") == ([("p0", FEW["p0"])], [(1, 0)])
     await ledger.create_index("postings", "plain", ["amount"])
-    await ledger.create_index("postings", "failed", ["account"], provable=True, sum="fee")
     await ledger.drop_index("postings", "new")
-    slugs = [await slug_of(proved(ledger, index=each)) for each in ("plain", "failed", "new")]
-    assert slugs == ["index-not-provable", "index-not-provable", "index-unknown"]
+    slugs = [await slug_of(proved(ledger, index=each)) for each in ("plain", "new")]
+    assert slugs == ["index-not-provable", "index-unknown"]
     await ledger.drop_table("postings")
     assert await slug_of(proved(ledger)) == "table-dropped"
     assert (await ledger._parts["IndexProofs"].table_guess("postings")).state == "dropped"

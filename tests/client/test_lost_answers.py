@@ -25,6 +25,7 @@ from stele.client import (
 )
 from stele.wire.ledgers import IndexInfo
 from tests.client.conftest import url_of
+from tests.client.refused import outcomes_of
 from tests.client.served import drop, problem, serving
 from tests.cluster.cluster import Cluster
 
@@ -216,6 +217,6 @@ async def test_a_refusal_in_a_repeated_batch_is_not_certain(single: Cluster, led
     async with lossy(single) as (between, client, _):
         writes = [Write([Put("cars", "new", {})]), Write([Update("cars", "none", add={"n": 1})])]
         between.lose("POST")
-        written, refused = await client.ledger(ledger).write_many(writes)
+        written, refused = await outcomes_of(client.ledger(ledger).write_many(writes))
         assert (written.revisions[0].version, refused.may_have_happened) == (0, True)
-        assert not (await client.ledger(ledger).write_many(writes[1:]))[0].may_have_happened
+        assert not (await outcomes_of(client.ledger(ledger).write_many(writes[1:])))[0].may_have_happened

@@ -1,12 +1,15 @@
 """`write` with `reads` and without `conditions` checks the documents that were read."""
 
 import copy
+import json
+import pickle
 
 import pytest
 
 from stele.client import (
     BlockingClient,
     ConditionFailed,
+    Invalid,
     NotFound,
     Put,
     TrustPolicy,
@@ -19,7 +22,7 @@ from storage.limits import CONDITIONS_PER_TRANSACTION_MAX
 from tests.client.accounts import credit, debit
 from tests.client.conftest import url_of
 
-pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("error::stele.client.UncheckedReadWarning")]
+pytestmark = pytest.mark.system
 
 WRITES = [Put("cars", "total", {})]
 
@@ -58,18 +61,36 @@ def test_only_a_change_of_what_was_read_conflicts(single, accounts, read, key, v
         ledger.write(WRITES, reads=reads, conditions=[Unchanged("t", "none")])
 
 
-def test_a_read_that_names_no_document_gets_a_warning(blocking_books):
+def test_a_read_that_nothing_checks_is_refused(blocking_books):
     found = blocking_books.get("t", "a")
+    rows = blocking_books.query("SELECT * FROM t")
     for options in (
         {"read_seq": found.read_seq},
-        {"reads": [found, blocking_books.query("SELECT * FROM t")]},
+        {"reads": [found, rows]},
         {"reads": iter([])},
         {"reads": [copy.copy(found)]},
+        {"reads": [pickle.loads(pickle.dumps(found))]},  # noqa: S301
     ):
-        with pytest.warns(UncheckedReadWarning):
+        with pytest.raises(Invalid) as raised:
             blocking_books.write(WRITES, **options)
-    with pytest.warns(UncheckedReadWarning):
-        blocking_books.write_many([Write(WRITES, read_seq=found.read_seq)])
+        assert isinstance(raised.value, UncheckedReadWarning)
+    with pytest.raises(Invalid):
+        blocking_books.write_many([Write(WRITES), Write(WRITES, read_seq=found.read_seq)])
+    assert [*blocking_books.scan("cars")] == []
+    blocking_books.write(WRITES, reads=[rows], conditions=[Unchanged("t")])
+    debit(blocking_books)
+    with pytest.raises(ConditionFailed):
+        blocking_books.write(WRITES, reads=[rows], conditions=[Unchanged("t")])
+
+
+@pytest.mark.parametrize("members", [{}, {"conditions": []}])
+def test_the_node_refuses_read_seq_alone(blocking_books, members):
+    put = {"op": "put", "table": "cars", "key": "total", "data": {}}
+    body = {"operations": [put], "read_seq": blocking_books.get("t", "a").read_seq}
+    with pytest.raises(Invalid) as raised:
+        blocking_books.write_json(json.dumps(body | members).encode())
+    assert raised.value.problem.field == "conditions"
+    blocking_books.write_json(json.dumps(body | {"conditions": [{"table": "t", "key": "a"}]}).encode())
 
 
 def test_more_reads_than_conditions_check_the_table(blocking_books):

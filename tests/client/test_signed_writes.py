@@ -51,6 +51,7 @@ from stele.verify.errors import Unapproved, VerificationError
 from stele.verify.receipt import ReceiptVerifier
 from stele.wire.retention import TableRules
 from tests.client.conftest import url_of
+from tests.client.refused import report_of
 from tests.cluster.cluster import Cluster
 
 pytestmark = pytest.mark.system
@@ -462,7 +463,7 @@ async def test_the_rules_of_a_table_bind_everybody(single: Cluster, client: Clie
             await write
         assert refused.value.problem is not None
         assert refused.value.problem.slug == "approval-required"
-    report = await here.bulk([{"key": "a", "data": {}}], table="cars")  # type: ignore[list-item]
+    report = await report_of(here.bulk([{"key": "a", "data": {}}], table="cars"))  # type: ignore[list-item]
     assert [each.problem.slug for each in report.refusals] == ["approval-required"]
     await signed.put("cars", "a", {"n": 1})
     assert (await here.get("cars", "a")).data == {"n": 1}
@@ -651,7 +652,9 @@ async def test_each_line_of_a_signed_load_is_signed(client: Client, ledger: str)
     ]
     seen: list[Acknowledgement] = []
     for attempt in range(2):
-        report = await signed.bulk(lines, table="cars", idempotency_key="load", on_acknowledged=seen.extend)
+        report = await report_of(
+            signed.bulk(lines, table="cars", idempotency_key="load", on_acknowledged=seen.extend)
+        )
         assert (report.accepted, report.refused) == (606, 1)
         assert report.duplicates == 606 * attempt
         assert [each.line for each in report.refusals] == [604]
@@ -668,7 +671,7 @@ async def test_each_line_of_a_signed_load_is_signed(client: Client, ledger: str)
     # Others cannot finish the load.
     with pytest.raises(IdempotencyKeyReused):
         await client.ledger(ledger, signer=BEN).bulk(lines, table="cars", idempotency_key="load")
-    refused = await here.bulk([BulkLine(key="x", data={})], table="cars")
+    refused = await report_of(here.bulk([BulkLine(key="x", data={})], table="cars"))
     assert refused.refusals[0].problem.slug == "approval-required"
 
 

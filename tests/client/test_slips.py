@@ -356,18 +356,6 @@ async def test_a_conditional_outside_write_is_made_once(books, signed, convert, 
     assert ((await books.get("t", "a")).version, await balances(books)) == (2, [5, 5])
 
 
-@pytest.mark.parametrize(("kind", "warnings"), [(iter, 1), (list, 0)])
-@pytest.mark.parametrize("bind", [partial, lambda load, rows: lambda tx: load(rows, tx)])
-async def test_a_rerun_with_an_iterator_is_logged_once(books, caplog, kind, warnings, bind):
-    async def load(rows, tx):
-        if (await tx.get("t", "a")).version < 2:
-            await elsewhere(debit(books))
-        await tx.put("t", "b", {"n": sum(rows)})
-
-    await books.transact(bind(load, kind([1, 2, 3])))
-    assert caplog.text.count("An iterator") == warnings
-
-
 async def test_a_missing_document_may_be_created_outside(books):
     async def pay(tx):
         try:

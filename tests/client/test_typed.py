@@ -33,6 +33,7 @@ from stele.client import (
     Put,
     QueryNotice,
     SigningKey,
+    SteleError,
     TrustPolicy,
     Update,
     VersionIs,
@@ -165,21 +166,78 @@ def test_a_class_with_fields_is_written_by_its_fields_although_it_has_model_dump
 
 
 @pytest.mark.parametrize(
-    "rule",
+    ("rule", "text"),
     [
-        pydantic.Field(exclude=True),
-        pydantic.Field(serialization_alias="number"),
-        pydantic.PlainSerializer(lambda _: "****"),
-        pydantic.PlainSerializer(str.encode),
+        (pydantic.Field(exclude=True), b"[{}]"),
+        (pydantic.Field(serialization_alias="number"), b'[{"number":"4111"}]'),
+        (pydantic.PlainSerializer(lambda _: "****"), b'[{"card":"****"}]'),
     ],
 )
-def test_a_dataclass_of_pydantic_keeps_its_fields_and_warns_of_ignored_rules(rule):
+def test_a_dataclass_of_pydantic_is_written_as_pydantic_dumps_it(rule, text):
     @pydantic.dataclasses.dataclass
     class Card:
         card: Annotated[str, rule]
 
-    with pytest.warns(UserWarning, match="Card"):
-        assert encode_json([Card("4111")]) == b'[{"card":"4111"}]'
+    @dataclasses.dataclass
+    class Extended(Card):
+        owner: str
+
+    assert encode_json([Card("4111")]) == encode_json(detached((Card("4111"),))) == text
+    with pytest.raises(Invalid, match="a dataclass of pydantic too"):
+        encode_json(Extended("4111", "Ada"))
+    assert b'"owner":"Ada"' in encode_json(pydantic.dataclasses.dataclass(Extended)("4111", "Ada"))
+
+
+def masked_cards(when_used):
+    masked = Annotated[str, pydantic.PlainSerializer(lambda _: "****", when_used=when_used)]
+
+    class ByField(BaseModel):
+        card: str
+
+        @pydantic.field_serializer("card", when_used=when_used)
+        def mask(self, _):
+            return "****"
+
+    class ByModel(BaseModel):
+        card: str
+
+        @pydantic.model_serializer(mode="wrap", when_used=when_used)
+        def mask(self, handler):
+            return handler(self) | {"card": "****"}
+
+    @pydantic.dataclasses.dataclass
+    class Dataclass:
+        card: masked
+
+    card = ByField(card="4111")
+    return [
+        card,
+        ByModel(card="4111"),
+        Dataclass("4111"),
+        RootModel[dict[str, list[masked | None]]]({"cards": ["4111"]}),
+        RootModel[dict[str, Any]]({"cards": [card]}),
+    ]
+
+
+@pytest.mark.parametrize("when_used", ["json", "json-unless-none"])
+def test_a_serializer_that_would_not_run_is_refused(when_used):
+    for model in masked_cards(when_used):
+        with pytest.raises(Invalid, match='when_used="always"') as raised:
+            encode_json({"payment": model})
+        assert "4111" not in str(raised.value)
+    assert b"4111" not in encode_json(masked_cards("always"))
+
+
+def test_serializers_that_hide_nothing_are_accepted():
+    class Spelt(BaseModel):
+        amount: Annotated[Decimal, pydantic.PlainSerializer(str, when_used="json")]
+        url: pydantic.HttpUrl
+        path: Path
+        address: pydantic.IPvAnyAddress
+        unused: Annotated[str, pydantic.PlainSerializer(len, when_used="json")] = Field("", exclude=True)
+
+    text = b'{"amount":"1.50","url":"http://a.example/","path":"/a","address":"::1"}'
+    assert encode_json(Spelt.model_validate_json(text)) == text
 
 
 @pytest.mark.filterwarnings("error")
@@ -284,7 +342,7 @@ async def test_slips_get_a_warning(books, recwarn):
     with pytest.warns(QueryNotice):
         await books.transact(lambda transaction: transaction.query("DELETE FROM fees WHERE e = ?", ["x"]))
     for document in ({"amount": 1}, Fee()):
-        with pytest.warns(UserWarning, match="BulkLine"):
+        with pytest.raises(SteleError, match="BulkLine"):
             await books.bulk([document], table="fees")
 
 

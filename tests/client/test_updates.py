@@ -29,6 +29,7 @@ from stele.client import (
     WriteOnceViolation,
 )
 from storage import limits
+from tests.client.refused import outcomes_of
 from tests.node.served import ServedNode
 
 
@@ -137,7 +138,9 @@ async def test_the_bytes_that_a_transaction_updates_are_bounded(books):
     await books.put("cars", "big", {"n": 0, "text": "x" * 1_000_000})
     count = limits.UPDATED_SIZE_BYTES_MAX // 1_000_000
     add = Update("cars", "big", add={"n": 1})
-    (refused, *others) = await books.write_many([Write([add] * (count + 1)), *[Write([add] * 3)] * 4])
+    (refused, *others) = await outcomes_of(
+        books.write_many([Write([add] * (count + 1)), *[Write([add] * 3)] * 4])
+    )
     assert refused.problem.slug == "rule-refused"
     assert {type(each) for each in others} == {Committed}
     assert (await books.get("cars", "big")).data["n"] == 12
@@ -151,7 +154,7 @@ async def test_each_transaction_of_a_batch_has_its_own_outcome(books):
         Write(transfer("p3", "1"), [VersionIs("accounts", "a", 0)]),
         Write(transfer("p4", "40"), idempotency_key="k4"),
     ]
-    found = await books.write_many(writes)
+    found = await outcomes_of(books.write_many(writes))
     assert [type(each) for each in found] == [
         Committed,
         ConstraintViolation,
@@ -180,7 +183,7 @@ async def test_a_batch_without_a_response_keeps_its_keys(books, monkeypatch):
 
     with monkeypatch.context() as patched:
         patched.setattr(books._session, "call", lost)
-        found = await books.write_many([Write(transfer(name, "1")) for name in ("p1", "p2")])
+        found = await outcomes_of(books.write_many([Write(transfer(name, "1")) for name in ("p1", "p2")]))
     assert {type(each) for each in found} == {OutcomeUnknown}
     again = [
         Write(transfer(name, "1"), idempotency_key=each.idempotency_key)

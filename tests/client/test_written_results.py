@@ -1,4 +1,4 @@
-"""A result that is written in place of its data is stored whole, with a warning in the log."""
+"""A result that is written in place of its data is refused."""
 
 from datetime import date
 
@@ -26,25 +26,24 @@ WRITES = {
 
 
 @pytest.mark.parametrize("write", WRITES.values(), ids=list(WRITES))
-async def test_every_writing_call_warns_once(ledger, client_log, write):
+async def test_every_writing_call_refuses_it(ledger, write):
     await ledger.put("people", "p", {"n": 1})
     document = await ledger.get("people", "p")
-    await write(ledger, document.data)
-    await write(ledger, {"before": document})
-    assert client_log() == []
-    await write(ledger, document)
-    assert ["`.data`" in each for each in client_log()] == [True]
+    with pytest.raises(Invalid, match=r"`\.data`"):
+        await write(ledger, document)
+    for data in (document.data, dict(document), {"before": document}):
+        await write(ledger, data)
 
 
-async def test_revisions_and_documents_of_transactions_warn_too(ledger, client_log):
+async def test_revisions_and_documents_of_transactions_are_refused_too(ledger):
     async def copy(tx):
         await tx.put("people", "q", await tx.get("people", "p"))
 
     await ledger.put("people", "p", {"n": 1})
-    await ledger.transact(copy)
-    assert (await ledger.get("people", "q")).data["data"] == {"n": 1}
-    await ledger.put("people", "q", await anext(aiter(ledger.history("people", "p"))))
-    assert ["`.data`" in each for each in client_log()] == [True, True]
+    with pytest.raises(Invalid):
+        await ledger.transact(copy)
+    with pytest.raises(Invalid):
+        await ledger.put("people", "q", await anext(aiter(ledger.history("people", "p"))))
 
 
 async def test_keys_and_times_of_other_types_are_invalid(ledger):

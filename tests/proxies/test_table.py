@@ -21,7 +21,7 @@ import asyncpg
 import pytest
 
 from chaos.calls.proxy import FAULTS, Proxy
-from stele.client import Client, SteleError, Update, Write
+from stele.client import Client, SteleError, Update, Write, WritesFailed
 from stele.client.queries.postgres import Statement
 from stele.format.api_token import new_token
 from stele.gateway.copy import loading
@@ -65,9 +65,10 @@ async def write(ledger, names):
 
 
 async def write_many(ledger, names):
-    [outcome] = await ledger.write_many([Write([Update("t", name, add={"n": 1}) for name in names])])
-    if isinstance(outcome, SteleError):
-        raise outcome
+    try:
+        await ledger.write_many([Write([Update("t", name, add={"n": 1}) for name in names])])
+    except WritesFailed as failed:
+        raise failed.outcomes[0] from None
 
 
 async def transact(ledger, names):

@@ -37,6 +37,11 @@ def origin_of(call: Call, query: LedgerQuery, writer: Writer) -> Origin:
     return writer.origin(*stamp(call, writer), call.principal.name, query.wanted_ledger)
 
 
+def is_python_client(call: Call) -> bool:
+    """Whether the sender is Stele's Python client, which in 0.8.0 does not ask for the responses it needs."""
+    return (call.header("User-Agent") or "").startswith("stele-python/")
+
+
 def _reserve(writer: Writer, ledger: str, text: str) -> bytes:
     try:
         tx = bytes.fromhex(text)

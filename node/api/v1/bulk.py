@@ -23,7 +23,7 @@ from consensus.errors import ConsensusError
 from node import limits
 from node.access.roles import require
 from node.access.shares import Shares
-from node.api.edge.answers import begin_stream
+from node.api.edge.answers import Response, begin_stream
 from node.api.edge.bodies import BROKEN_BODY, Bodies, accept_body, broken_off, check_encoding
 from node.api.edge.denials import Denials
 from node.api.edge.failures import problem_of
@@ -31,8 +31,10 @@ from node.api.edge.gate import Gate
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, Call, Content, Header, Routes
+from node.api.edge.sender import is_python_client
 from node.api.edge.tracebacks import drop_tracebacks
 from node.api.v1.bulk_lines import Chunk, LineCutter, LineReader, SignedLine, TooLong
+from node.api.v1.bulk_report import Report
 from node.config import Config
 from node.ledger.committer import CommitError
 from node.problems import Problem
@@ -120,13 +122,16 @@ class Loads:
     content=Content(NDJSON),
     streams=True,
 )
-async def bulk_load(call: Call, query: BulkQuery, config: Config, loads: Loads) -> web.StreamResponse:
-    """Load documents as NDJSON, and stream acknowledgements back.
+async def bulk_load(call: Call, query: BulkQuery, config: Config, loads: Loads) -> Response:
+    """Load documents as NDJSON, and report the outcome of each line.
 
     A line is {"op"?: "put" or "delete", "table"?, "key"?, "data", "signed"?}, where `signed` has the
-    signatures, as in a transaction. Read the answer while sending: the server stops reading when its
-    acknowledgements are not read. With an Idempotency-Key, the load can be resumed: lines that were committed
-    before are answered as duplicates.
+    signatures, as in a transaction. Unless all lines are stored, the report has the status 422. Beyond
+    16 MiB it lists only the first refusals, and counts the other outcomes as `omitted`. With an
+    Idempotency-Key, the load can be resumed: lines that were committed before are answered as duplicates.
+
+    With `Accept: application/x-ndjson`, all outcomes are streamed, and the status is 200 whatever they are.
+    Read that stream while sending: the server stops reading when its outcomes are not read.
     """
     check_encoding(call)
     ledger, store = call.names[0], loads.writer.store
@@ -137,8 +142,13 @@ async def bulk_load(call: Call, query: BulkQuery, config: Config, loads: Loads) 
     load = _Load(loads, call, query.table, call.ledger_id)
     with loads.admitted(call.principal.name):
         await accept_body(call)
+        if NDJSON not in (call.header("Accept") or "") and not is_python_client(call):
+            report = Report(call)
+            await load.run(report)
+            return report.answer(load.last_line(report.omitted), is_stored=load.is_stored)
         response = await begin_stream(call, config.node_id)
         await load.run(response)
+        await response.write(load.last_line())
     await response.write_eof()
     return response
 
@@ -179,7 +189,7 @@ class _Load:
         self._accepted = 0
         self._refused = 0
 
-    async def run(self, response: web.StreamResponse) -> None:
+    async def run(self, response: web.StreamResponse | Report) -> None:
         """Run the load to its end.
 
         Raises ConnectionError when the sender disconnects; committed lines stay.
@@ -200,15 +210,20 @@ class _Load:
             drop_tracebacks(self._failure)
             drop_tracebacks(self._not_submitted)
             del self._reader  # It references this load: the cycle would keep the chunks.
+
+    @property
+    def is_stored(self) -> bool:
+        """Whether the finished load has stored all its lines."""
+        return self._failure is None and not self._refused
+
+    def last_line(self, omitted: int = 0) -> bytes:
         problem = self._failure
-        await response.write(
-            b'{"done":%b,"accepted":%d,"refused":%d%b}\n'
-            % (
-                b"true" if problem is None else b"false",
-                self._accepted,
-                self._refused,
-                b"" if problem is None else b',"error":' + problem.encoded(),
-            )
+        return b'{"done":%b,"accepted":%d,"refused":%d%b%b}\n' % (
+            b"true" if problem is None else b"false",
+            self._accepted,
+            self._refused,
+            b',"omitted":%d' % omitted if omitted else b"",
+            b"" if problem is None else b',"error":' + problem.encoded(),
         )
 
     # --- reading ------------------------------------------------------------------------------
@@ -393,7 +408,7 @@ class _Load:
 
     # --- acknowledging ------------------------------------------------------------------------
 
-    async def _acknowledge(self, response: web.StreamResponse) -> None:
+    async def _acknowledge(self, response: web.StreamResponse | Report) -> None:
         while item := await self._queue.get():
             text, accepted, refused = await self._settled(*item)
             self._accepted += accepted

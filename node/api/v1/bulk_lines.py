@@ -124,7 +124,8 @@ class LineReader:
         members = _decode_members(canonical)
         if not members.keys() <= _MEMBERS:
             name = min(members.keys() - _MEMBERS)
-            raise Problem("invalid-field", f"a line has no member {name!r}", field=name)
+            detail = f"a line has no member {name!r}: put the document into `data`, as BulkLine does"
+            raise Problem("invalid-field", detail, field=name)
         op = _op(members)
         table = self._default_table if "table" not in members else _string(members, "table")
         self._check_table(table)

@@ -7,16 +7,19 @@ from typing import Annotated
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
 
+from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
+from node.api.edge.gate import Gate
 from node.api.edge.parameters import LedgerQuery, ReadQuery, Seq
 from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
-from node.api.edge.sender import origin_of
+from node.api.edge.sender import HttpSender, is_python_client, origin_of
 from node.api.v1 import schemas
 from node.problems import Problem
+from node.service.index_builds import IndexBuild
 from node.service.views import Views
-from node.service.writer import Origin, Writer, index_creation, same_index
+from node.service.writer import Origin, Writer, committed, index_creation, same_index
 from stele.rules.index_layout import IndexInvalid
 from stele.wire import ledgers as wire
 from stele.wire.ledgers import IndexList
@@ -28,6 +31,11 @@ from storage.outcomes import Refused
 from storage.view import View
 
 ROUTES = Routes("indexes", "/v1/ledgers/{ledger}/tables/{table}/indexes")
+
+BUILD_PROBLEMS = ("index-building", "index-unknown", "unique-violation", "constraint-violation")
+
+POLLING_CLIENT_WAIT_S = 2.0
+"""How long Python's client waits for a build in one request. It then gets the progress, and asks again."""
 
 
 class DropIndexQuery(LedgerQuery, kw_only=True, frozen=True):
@@ -46,24 +54,26 @@ class DropIndexQuery(LedgerQuery, kw_only=True, frozen=True):
 @ROUTES(
     "POST",
     "",
-    {200: "The index existed already.", 201: "The index is created, and is being built."},
+    {200: "The index existed already.", 201: "The index is created."},
     permission="define",
     body=schemas.IndexSettings,
     headers=(IMPORT,),
-    problems=("index-exists", "index-limit", "rule-refused"),
+    work_timeout_s=limits.QUERY_TIMEOUT_S,
+    problems=("index-exists", "index-limit", "rule-refused", *BUILD_PROBLEMS),
 )
 async def post_index(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, gate: Gate
 ) -> WholeAnswer[schemas.Index]:
     """Create an index on a table.
 
-    The table can be used while the index is being built. `state` says when it is ready, which is at once for
-    a small table.
+    The table can be used while the index is being built. The request waits for a unique or provable index.
+    If documents violate it, the index is dropped, and the request fails. After 409 index-building, repeat
+    the request to keep waiting. For any other index, `state` says when it is ready.
     """
     wanted, _ = await bodies.parse(call, schemas.IndexSettings)
     check_settings(wanted)
     origin = origin_of(call, query, writer)
-    created = await create_index(call, writer, wanted, origin)
+    created = await create_index(HttpSender(call, writer, gate.check), wanted, origin)
     view = writer.store.view(call.names[0])
     call.shows(view.ledger_id, view.seq)
     return answer_struct(_index_named(call, view, wanted.name), status=201 if created else 200)
@@ -111,19 +121,28 @@ def check_settings(wanted: schemas.IndexSettings) -> None:
         raise Problem("invalid-field", str(error), field=error.field) from error
 
 
-async def create_index(call: Call, writer: Writer, wanted: schemas.IndexSettings, origin: Origin) -> bool:
-    """Create the index; return whether it is new.
+async def create_index(sender: HttpSender, wanted: schemas.IndexSettings, origin: Origin) -> bool:
+    """Create the index, and wait for it if it restricts writes. Returns whether it is new.
 
-    Raises Problem if the name belongs to an index with other settings.
+    Raises Problem if the name belongs to an index with other settings, or if the build fails.
     """
+    call, writer = sender.call, sender.writer
     ledger, table = call.names[:2]
-    command = index_creation(ledger, table, wanted, origin)
-    outcome = await writer.define(command, call.principal, import_named(call))
+    build = IndexBuild(writer, sender, index_creation(ledger, table, wanted, origin))
+    if build.restricts_writes and writer.store.ledger(ledger) is not None:
+        await build.drop_if_failed(same_index(writer.store.view(ledger), table, wanted))
+    outcome = await writer.define(build.command, call.principal, import_named(call))
     exists = isinstance(outcome, Refused) and outcome.reason == "index-exists"
-    if exists and same_index(writer.store.view(ledger), table, wanted) is not None:
-        return False
-    writer.accepted(command, outcome)
-    return True
+    known = same_index(writer.store.view(ledger), table, wanted) if exists else None
+    created_seq = known.created_seq if known else committed(writer.accepted(build.command, outcome)).seq
+    if build.restricts_writes:
+        polls = is_python_client(call)
+        try:
+            await build.wait(created_seq, POLLING_CLIENT_WAIT_S if polls else limits.QUERY_TIMEOUT_S)
+        except Problem as problem:
+            if not polls or problem.slug != "index-building":
+                raise
+    return known is None
 
 
 def described_indexes(call: Call, view: View, table: str) -> list[wire.IndexInfo]:

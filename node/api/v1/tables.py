@@ -19,7 +19,7 @@ from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
 from node.api.edge.sender import HttpSender, origin_of
 from node.api.v1 import schemas
-from node.api.v1.indexes import check_settings, create_index, described_indexes
+from node.api.v1.indexes import BUILD_PROBLEMS, check_settings, create_index, described_indexes
 from node.problems import Problem
 from node.service.declaring import CHECK_TIMEOUT_S, Alter, Declaring, with_fitting_defaults
 from node.service.referencing import resolved
@@ -92,10 +92,12 @@ class DropQuery(LedgerQuery, kw_only=True, frozen=True):
         "write-once",
         "condition-failed",
         "rule-refused",
+        *BUILD_PROBLEMS,
     ),
+    work_timeout_s=limits.QUERY_TIMEOUT_S,
 )
 async def put_table(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, gate: Gate
 ) -> WholeAnswer[wire.TableInfo]:
     """Create a table, and the given indexes if they are missing.
 
@@ -120,9 +122,10 @@ async def put_table(
         if found.declaration != declaration or (write_once and found.write_once_seq is None):
             detail = f"table {name!r} exists with another declaration: change it with ALTER TABLE or PATCH"
             raise Problem("condition-failed", detail)
+    sender = HttpSender(call, writer, gate.check)
     for wanted in settings.indexes:
         tx = writer.stamps.transaction_id(at)
-        await create_index(call, writer, wanted, writer.origin(tx, at, by, ledger_id))
+        await create_index(sender, wanted, writer.origin(tx, at, by, ledger_id))
     return _answer(call, _changed(call, writer.store), status=200 if existed else 201)
 
 

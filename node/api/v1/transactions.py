@@ -136,6 +136,9 @@ def draft_of(
         if wanted.conditions
         else ()
     )
+    if wanted.read_seq is not UNSET and not conditions:
+        detail = 'read_seq alone checks nothing: add conditions for what was read, such as {"table", "key"}'
+        raise Problem("invalid-field", detail, field="conditions")
     signed, has_updates = _signatures(whole) if is_signed else (), len(whole) < len(operations)
     if signed and has_updates:
         detail = "a signed transaction cannot contain updates: replace each update with a put"

@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-import warnings
 
 from cyclopts import App
 
 from stele.cli.connection import SESSION, Session, Unverified
-from stele.cli.exits import Exit, complain
+from stele.cli.exits import complain
 from stele.cli.member_addresses import with_reachable_addresses
 from stele.cli.waiting import Headway, wait_until
-from stele.client import ClusterStatus, IndexInfo, QueryNotice, SteleError
+from stele.client import ClusterStatus, Conflict, ConstraintViolation, IndexInfo, Ledger, SteleError
+from stele.client.bridge import blocking
+from stele.client.tables.definitions import unless_failed
 from stele.common.observer import Meter
 from stele.query.plan.advice import advise
 from stele.query.syntax.schema import Index, index_name
@@ -38,10 +39,11 @@ def create_index(
     wait: bool = False,
     wait_s: float | None = None,
     session: Session = SESSION,
-) -> int:
+) -> None:
     """Create an index of some fields. Idempotent for the same definition.
 
-    Reads and writes continue while it is built.
+    Reads and writes continue while it is built. The command waits for a unique or provable index. If
+    documents violate it, the index is dropped, and the exit code is 4.
 
     Parameters
     ----------
@@ -60,31 +62,33 @@ def create_index(
     sum
         With --provable, the INT or DECIMAL field whose sums the index keeps and proves.
     wait
-        Return once the index is ready. Exit code 4: the documents violate its constraint.
+        Wait until the index is ready, even if it is neither unique nor provable.
     wait_s
-        Timeout for --wait, in seconds. By default, it gives up after an hour without progress.
+        Timeout for the wait, in seconds. By default, it gives up after an hour without progress.
     """
-    with session.open() as client, warnings.catch_warnings(action="ignore", category=QueryNotice):
+    with session.open() as client:
         opened = client.ledger(ledger)
         name = name or index_name(fields, provable=provable, sum=sum)
-        made = opened.create_index(table, name, fields, unique=unique, provable=provable, sum=sum)
-        headway = Headway()
+        request = blocking(Ledger._request_index)
+
+        def create() -> IndexInfo:
+            try:
+                return request(opened, table, name, fields, unique=unique, provable=provable, sum=sum)
+            except ConstraintViolation as error:  # The cause is in the ledger, not in the command.
+                raise Conflict(str(error), problem=error.problem) from error
+
+        made, headway, restricts_writes = create(), Headway(), unique or provable
 
         def look(bar: Meter) -> IndexInfo | str:
-            index = opened.index(table, made.name)
+            index = create() if restricts_writes else unless_failed(table, opened.index(table, made.name))
             headway.note("documents", index.documents_done)
             bar.update(index.documents_done, completed=index.documents_done / max(index.documents_total, 1))
             return f"{index.documents_total:,} documents" if index.state == "building" else index
 
-        if wait:
+        if made.state == "building" and (wait or restricts_writes):
             late = f"the index is built in the background, and is not ready: {made.name}"
             made = wait_until(f"building {made.name}", "documents", look, wait_s, late, headway=headway)
     session.printer().item(made)
-    if made.state == "failed":
-        remedy = "correct the documents, drop it, and create it again"
-        complain(f"index {made.name} cannot be built: {made.detail}; {remedy}")
-        return Exit.REFUSED
-    return Exit.OK
 
 
 @index_app.command(name="list")

@@ -13,7 +13,6 @@ from stele.client.bulk.lines import Acknowledgement, BulkLine
 from stele.client.bulk.load import BulkReport, Refusal
 from stele.client.client import Client
 from stele.client.documents.open_transaction import Transaction
-from stele.client.documents.read_conditions import UncheckedReadWarning
 from stele.client.erasure.plans import ErasurePlan, PlanApproval, PlannedDocument, SubjectErasure
 from stele.client.erasure.search import ErasureEffects
 from stele.client.errors import (
@@ -32,6 +31,7 @@ from stele.client.errors import (
     Invalid,
     LedgerReadOnly,
     LedgerReplaced,
+    LinesRefused,
     MemoryDamaged,
     NotFound,
     NotProvable,
@@ -48,10 +48,12 @@ from stele.client.errors import (
     TransactionEnded,
     Unauthenticated,
     Unavailable,
+    UncheckedReadWarning,
     UniqueViolation,
     VerificationFailed,
     VersionMismatch,
     WriteOnceViolation,
+    WritesFailed,
 )
 from stele.client.files.local_files import File
 from stele.client.ledger import Ledger
@@ -126,7 +128,6 @@ __all__ = [
     "verify_query_receipt",
     "QueryNotice",
     "QueryWarning",
-    "UncheckedReadWarning",
     "Document",
     "Revision",
     "Written",
@@ -167,6 +168,9 @@ __all__ = [
     "Problem",
     "SteleError",
     "Invalid",
+    "UncheckedReadWarning",
+    "LinesRefused",
+    "WritesFailed",
     "Unauthenticated",
     "Forbidden",
     "NotFound",

@@ -21,7 +21,7 @@ from stele.client.bridge import (
     blocking_with_cleanup,
 )
 from stele.client.bulk.lines import Chunk, ChunkBuilder, Line
-from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, flush, with_left_out
+from stele.client.bulk.load import BulkReport, Load, LoadEnded, OnAcknowledged, final_report, flush
 from stele.client.bulk.repeats import noting_consumption
 from stele.client.bulk.target import Following
 from stele.client.client import Client
@@ -162,7 +162,7 @@ class BlockingLedger(Bridged):
     drop_table = blocking(Ledger.drop_table)
     apply_schema = blocking(Ledger.apply_schema, stepwise=True)
 
-    create_index = blocking(Ledger.create_index)
+    create_index = blocking(Ledger.create_index, stepwise=True)
     index = blocking(Ledger.index)
     indexes = blocking(Ledger.indexes)
     drop_index = blocking(Ledger.drop_index)
@@ -315,7 +315,7 @@ class BlockingLedger(Bridged):
                             self._loop.run(load.offer(take()))
                     self._loop.run(load.offer(take()))
                 self._loop.run(load.finish())
-                return with_left_out(self._loop.wait(report), lines)
+                return final_report(self._loop.wait(report), lines)
         except BaseException:
             report.cancel()
             raise

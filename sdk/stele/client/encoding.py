@@ -26,10 +26,9 @@ from uuid import UUID
 
 import msgspec
 
-from stele.client.callers import warn_caller
 from stele.client.errors import Invalid
+from stele.client.json_serializers import class_with_json_serializer
 from stele.client.limits import DOCUMENT_DEPTH_MAX
-from stele.common.observer import log_warning
 from stele.wire.results import Result
 
 _encoder = msgspec.json.Encoder()
@@ -70,14 +69,16 @@ def detached(parameters: tuple[object, ...]) -> tuple[object, ...]:
 
 
 def is_model(value: object) -> bool:
-    """Whether `value` is a pydantic model, judging by its `model_dump` attribute.
+    """Whether `value` is a model or dataclass of pydantic, judging by its attributes.
 
-    False for collections, structs, dataclasses and attrs classes: their items or fields are encoded directly.
+    False for collections, structs, attrs classes and other dataclasses: their items or fields are encoded
+    directly.
     """
+    if dataclasses.is_dataclass(value):
+        return not isinstance(value, type) and hasattr(value, "__pydantic_serializer__")
     return (
         hasattr(value, "model_dump")
         and not isinstance(value, type | Mapping | Sequence | msgspec.Struct)
-        and not dataclasses.is_dataclass(value)
         and not hasattr(type(value), "__attrs_attrs__")
     )
 
@@ -85,10 +86,26 @@ def is_model(value: object) -> bool:
 def dumped(model: Any, path: str) -> Any:
     """The Python values of a pydantic model. Its JSON mode would store asterisks for a secret."""
     try:
-        members = model.model_dump(by_alias=True)
+        members = _dump(model, path)
     except (TypeError, ValueError) as error:
         raise _refused(path, model, f"it cannot be written as JSON: {error}") from error
+    if (kind := class_with_json_serializer(model)) is not None:
+        raise _refused(
+            path,
+            model,
+            f'{kind.__name__} has a serializer with when_used="json", which would not run, so the journal '
+            'would keep the original value; use when_used="always", or pass a dump of your own',
+        )
     return _restorable(members, path)
+
+
+def _dump(model: Any, path: str) -> Any:
+    if not dataclasses.is_dataclass(model):
+        return model.model_dump(by_alias=True)
+    kind: Any = type(model)
+    if any(each.name not in kind.__pydantic_fields__ for each in dataclasses.fields(kind)):
+        raise _refused(path, model, "pydantic would omit its own fields; make it a dataclass of pydantic too")
+    return kind.__pydantic_serializer__.to_python(model, by_alias=True)
 
 
 def _restorable(value: Any, path: str) -> Any:
@@ -283,10 +300,7 @@ def _plain(value: Any, path: str) -> Any:
 
 def _container(value: Any, path: str) -> Any:
     if isinstance(value, Result) and hasattr(value, "data") and _is_whole_document(path):
-        log_warning(
-            f"{_article(type(value).__name__)} is written whole, with its metadata: to write only its "
-            "content, pass `.data`"
-        )
+        raise _refused(path, value, "send its `.data`, or dict(value) to store its metadata too")
     if isinstance(value, msgspec.Struct):
         changed = copy(value)  # `replace` would run `__post_init__` again.
         for name in value.__struct_fields__:
@@ -294,41 +308,20 @@ def _container(value: Any, path: str) -> Any:
         return changed
     if isinstance(value, Mapping):
         return _object(value.items(), path)
+    if is_model(value):
+        return _plain(dumped(value, path), path)
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
-        made = _object([(each.name, getattr(value, each.name)) for each in dataclasses.fields(value)], path)
-        if hasattr(value, "__pydantic_serializer__"):
-            _compare_with_pydantic(value, made)
-        return made
+        return _object([(each.name, getattr(value, each.name)) for each in dataclasses.fields(value)], path)
     if (fields := getattr(type(value), "__attrs_attrs__", None)) is not None:
         names = [each.name for each in fields if not each.name.startswith("_")]  # As msgspec does.
         return _object([(name, getattr(value, name)) for name in names], path)
     if isinstance(value, Sequence):
         return [_plain(member, f"{path}[{index}]") for index, member in enumerate(value)]
-    if is_model(value):
-        return _plain(dumped(value, path), path)
     if hasattr(value, "get_secret_value"):
         raise _refused(path, value, "the journal would keep it; exclude it, or send value.get_secret_value()")
     if type(value).__module__ in _MODULES_OF_TEXTS or hasattr(value, "unicode_string"):  # pydantic's URLs
         return _text(str(value), path)
     return _from_numbers(value, path)
-
-
-def _compare_with_pydantic(value: Any, fields: dict[str, Any]) -> None:
-    """Warn if pydantic would serialize the dataclass `value` differently from its plain `fields`.
-
-    Stele writes the plain fields anyway, for compatibility with documents that programs have already stored.
-    """
-    try:
-        dump = value.__pydantic_serializer__.to_python(value, by_alias=True, warnings=False)
-        if _plain(dump, "") == fields:
-            return
-    except (Invalid, TypeError, ValueError):
-        pass  # The dump has no JSON, so it differs.
-    name = type(value).__name__
-    warn_caller(
-        f"the dataclass {name} is written with all its fields, ignoring pydantic's aliases, exclusions and "
-        f"serializers: use a BaseModel, or pass TypeAdapter({name}).dump_python(value, by_alias=True)"
-    )
 
 
 def _text(value: str | UserString, path: str) -> str:

@@ -19,6 +19,7 @@ from stele.wire.errors import ServerFailed as ServerFailed
 from stele.wire.errors import SteleError as SteleError
 
 if TYPE_CHECKING:
+    from stele.client.bulk.load import BulkReport
     from stele.wire.transactions import Committed
 
 FOREIGN_SLUG_PREFIX = "http-"
@@ -35,6 +36,36 @@ class ConstraintViolation(Invalid):
         super().__init__(message, problem=problem)
         self.field = None if problem is None else problem.field
         self.rule = None if problem is None else problem.rule
+
+
+class UncheckedReadWarning(Invalid, UserWarning):
+    """A write names reads that it depends on, and no condition checks them. Nothing was written.
+
+    Despite its name, it is always raised.
+    """
+
+    code = "unchecked-read"
+
+
+class LinesRefused(SteleError):
+    """`bulk` has loaded all lines except the refused ones. `report` has the counts and the refusals.
+
+    Correct those lines, and repeat the load with all lines and the same `idempotency_key`.
+    """
+
+    code = "lines-refused"
+    report: BulkReport
+
+
+class WritesFailed(SteleError):
+    """Some transactions of `write_many` have failed. The others are committed, so do not repeat the call.
+
+    `outcomes` has, in order, each transaction's Committed, or the error that `write` would raise, with its
+    `idempotency_key`.
+    """
+
+    code = "writes-failed"
+    outcomes: list[Committed | SteleError]
 
 
 class Unauthenticated(SteleError):

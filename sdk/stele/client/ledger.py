@@ -216,6 +216,7 @@ class Ledger:
 
     # For BlockingLedger and the tools of this package
     _next_run = delegate(Transactions.next_run)
+    _request_index = delegate(Tables.request_index)
     _bulk_target = delegate(Transactions.bulk_target)
     _inventory = delegate(Inventories.inventory)
     _first_erasure_seq = delegate(Inventories.first_erasure_seq)

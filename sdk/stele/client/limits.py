@@ -29,6 +29,10 @@ PROOFS_AT_ONCE = 16
 IDEMPOTENCY_KEY_DAYS = 30
 """How long a write can be repeated with the key that the client has chosen for it."""
 
+INDEX_POLL_S = 0.05
+INDEX_STALL_S_MAX = 3600.0
+"""How long `create_index` waits for a build that makes no progress."""
+
 STATUS_TIMEOUT_S = 3.0
 """Timeout of a request for the cluster's status. Nodes answer from memory, so a slower node has hung."""
 

@@ -8,11 +8,12 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import msgspec
 
 from stele.client import (
+    Committed,
     ConditionFailed,
     Ledger,
     Put,
@@ -23,6 +24,7 @@ from stele.client import (
     VersionIs,
     Write,
     WriteOnceViolation,
+    WritesFailed,
 )
 from stele.format.canonical import encode_parsed
 from stele.receiver import limits
@@ -126,7 +128,11 @@ class Writing:
 
     async def _write_each(self, ledger: Ledger, records: list[Record]) -> None:
         """Write the records in one request, each in a transaction of its own."""
-        outcomes = await ledger.write_many(self._transaction([record]) for record in records)
+        outcomes: Sequence[Committed | SteleError]
+        try:
+            outcomes = await ledger.write_many([self._transaction([record]) for record in records])
+        except WritesFailed as failed:
+            outcomes = failed.outcomes
         failure = None
         for record, outcome in zip(records, outcomes, strict=True):
             try:

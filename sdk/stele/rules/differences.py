@@ -16,8 +16,11 @@ Rules = dict[str, str]
 
 
 def removal_warnings(table: str, before: Declaration | None, after: Declaration | None) -> list[str]:
-    """A warning that names the rules which `after` lacks, if there are any."""
-    removed = _beyond(rules_in(before, with_types=False), rules_in(after, with_types=False))
+    """A warning that names the nested fields, PostgreSQL types, defaults and counters that `after` lacks.
+
+    Constraints are left out: a definition states them, so they change only on request.
+    """
+    removed = _beyond(_implicit_rules(before), _implicit_rules(after))
     return [f"the new declaration of table {table!r} has removed {removed}"] if removed else []
 
 
@@ -41,15 +44,12 @@ def ignored(what: str, facts: str) -> str:
     return f"{what} exists with another definition, and IF NOT EXISTS has not changed it: {facts}"
 
 
-def rules_in(declaration: Declaration | None, *, write_once: bool = False, with_types: bool = True) -> Rules:
-    """List a table's fields, constraints and options as SQL fragments, for comparing two schemas.
-
-    Field types (in Stele's dialect) and the `closed` option are included only if `with_types` is set.
-    """
+def rules_in(declaration: Declaration | None, *, write_once: bool = False) -> Rules:
+    """List a table's fields, constraints and options as SQL fragments, for comparing two schemas."""
     declared = declaration or Declaration()
     fields = declared.fields
-    texts = [text for each in fields for text in _field_rules(each, quoted(each.name), with_types)]
-    texts += ["write_once"] * write_once + ["closed"] * (declared.closed and with_types)
+    texts = [text for each in fields for text in _field_rules(each, quoted(each.name), is_whole=True)]
+    texts += ["write_once"] * write_once + ["closed"] * declared.closed
     if declared.primary_key:
         texts.append(f"PRIMARY KEY ({', '.join(map(quoted, declared.primary_key))})")
     rules = {text: text for text in texts}
@@ -66,14 +66,19 @@ def rules_in(declaration: Declaration | None, *, write_once: bool = False, with_
     return rules
 
 
-def _field_rules(field: Field, path: str, with_types: bool) -> Iterator[str]:
-    yield f"{path} {type_text(replace(field, fields=(), items=None))}" if with_types else f"the field {path}"
+def _implicit_rules(declaration: Declaration | None) -> Rules:
+    fields = () if declaration is None else declaration.fields
+    return {text: text for each in fields for text in _field_rules(each, quoted(each.name), is_whole=False)}
+
+
+def _field_rules(field: Field, path: str, is_whole: bool) -> Iterator[str]:
+    yield f"{path} {type_text(replace(field, fields=(), items=None))}" if is_whole else f"the field {path}"
     if field.mirrors:
-        yield f"{path} MIRRORS '{field.mirrors}'" if with_types else f"{path} MIRRORS"
+        yield f"{path} MIRRORS '{field.mirrors}'" if is_whole else f"{path} MIRRORS"
     if name := field.subtype or field.note("type"):
         size = field.length or field.digits
         yield f"the type {name}{'' if size is None else f'({size})'} of {path}"
-    if field.not_null:
+    if field.not_null and is_whole:
         yield f"{path} NOT NULL"
     if identity := field.note("identity"):
         yield "the counter of {} ({}, START {} INCREMENT {} MINVALUE {} MAXVALUE {})".format(
@@ -82,9 +87,9 @@ def _field_rules(field: Field, path: str, with_types: bool) -> Iterator[str]:
     elif field.plain_default:
         yield f"{path} DEFAULT {field.plain_default}"
     for each in field.fields:
-        yield from _field_rules(each, f"{path}.{quoted(each.name)}", with_types)
+        yield from _field_rules(each, f"{path}.{quoted(each.name)}", is_whole)
     if field.items is not None:
-        yield from _field_rules(field.items, f"{path}[*]", with_types)
+        yield from _field_rules(field.items, f"{path}[*]", is_whole)
 
 
 def _conjuncts(conditions: Sequence[Condition]) -> Iterator[Condition]:

@@ -11,6 +11,7 @@ from typing import Any
 import msgspec
 
 from stele.client import (
+    Committed,
     ConditionFailed,
     Conflict,
     Delete,
@@ -23,6 +24,7 @@ from stele.client import (
     SteleError,
     VersionIs,
     Write,
+    WritesFailed,
 )
 from stele.format.limits import BATCH_TRANSACTIONS_MAX
 from stele.runner.retries import RETRY_WAIT_INITIAL_S, RETRY_WAIT_MAX_S
@@ -201,16 +203,19 @@ class Recorder:
     async def _write(self, blocks: Sequence[Block]) -> list[SteleError]:
         """Send the blocks in one request. A prefix commits; return one error for each remaining block."""
         async with self._writing:
-            outcomes = await self.ledger.write_many(
-                [
-                    Write(
-                        [*each.writes, Put(STATE_TABLE, POSITION, encoded(each.position))],
-                        self.state.conditions(ahead),
-                        context=each.context,
-                    )
-                    for ahead, each in enumerate(blocks)
-                ]
-            )
+            writes = [
+                Write(
+                    [*each.writes, Put(STATE_TABLE, POSITION, encoded(each.position))],
+                    self.state.conditions(ahead),
+                    context=each.context,
+                )
+                for ahead, each in enumerate(blocks)
+            ]
+            outcomes: Sequence[Committed | SteleError]
+            try:
+                outcomes = await self.ledger.write_many(writes)
+            except WritesFailed as failed:
+                outcomes = failed.outcomes
             errors = [each for each in outcomes if isinstance(each, SteleError)]
             count = len(blocks) - len(errors)
             if not all(isinstance(each, SteleError) for each in outcomes[count:]):

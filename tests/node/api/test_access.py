@@ -403,7 +403,8 @@ def test_indexes_name_no_documents_to_those_who_may_not_read(
     refused = node.send(writer, "PUT", f"{table}/documents/b", {"n": 1})
     assert (refused.slug, b"hidden" in refused.body) == ("unique-violation", False)
     assert node.send(writer, "PUT", f"{table}/documents/b", {"n": 2, "m": 1}).status == 201
-    indexes = [{"name": "by_m", "fields": ["m"], "unique": True}]
+    node.send(node.admin, "PUT", f"{table}/documents/hidden", {"n": 1, "m": "too long" * 1_000})
+    indexes = [{"name": "by_m", "fields": ["m"]}]
     assert b"hidden" in node.send(node.admin, "PUT", table, {"indexes": indexes}).body
     for path in (table, f"{table}/indexes", f"{table}/indexes/by_m"):
         shown = node.send(writer, "GET", path).body

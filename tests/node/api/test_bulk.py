@@ -39,9 +39,9 @@ def load(
 
 
 def acknowledgements(answer: Answer) -> tuple[list[dict[str, Any]], dict[str, Any]]:
-    assert answer.status == 200
     assert answer.headers["Content-Type"] == "application/x-ndjson"
     *lines, done = [json.loads(line) for line in answer.body.splitlines()]
+    assert answer.status == (200 if done["done"] and not done["refused"] else 422)
     return lines, done
 
 
@@ -116,6 +116,26 @@ def test_bad_lines_are_refused_and_the_others_go_on(node: ServedNode, ledger: st
     ]
     assert done == {"done": True, "accepted": 2, "refused": 16}
     assert documents(node, ledger) == {"a": {"n": 1}, "c": {"n": 2}}
+
+
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [({}, 422), ({"Accept": "application/x-ndjson"}, 200), ({"User-Agent": "stele-python/0.8.0"}, 200)],
+)
+def test_only_a_stream_has_status_200_despite_refusals(
+    node: ServedNode, ledger: str, headers: dict[str, str], status: int
+) -> None:
+    answer = load(node, ledger, [{"data": {}}, {"message": "a bare document"}], **headers)
+    assert (answer.status, answer.body.endswith(b'"accepted":1,"refused":1}\n')) == (status, True)
+
+
+def test_a_long_report_keeps_its_status_and_refusals(
+    node: ServedNode, ledger: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.api.v1.bulk_report.HELD_ANSWER_SIZE_BYTES_MAX", 1)
+    lines, done = acknowledgements(load(node, ledger, [*[{"data": {}}] * 1_200, b"nonsense"]))
+    assert (lines[-1]["line"], slug_of(lines[-1])) == (1_201, "invalid-json")
+    assert (done["accepted"], len(lines) + done["omitted"]) == (1_200, 1_201)
 
 
 def test_a_line_too_long_is_refused_and_not_kept(node: ServedNode, ledger: str) -> None:
@@ -278,7 +298,7 @@ class Stream:
         self.socket = socket.create_connection(("127.0.0.1", node.port), timeout=60)
         self.socket.sendall(
             f"POST /v1/ledgers/{ledger}/bulk?table=cars HTTP/1.1\r\nHost: x\r\n"
-            "Transfer-Encoding: chunked\r\n\r\n".encode()
+            "Accept: application/x-ndjson\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
         )
         self.received = b""
 

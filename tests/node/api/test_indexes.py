@@ -78,8 +78,8 @@ def test_a_duplicate_ends_the_building_and_is_named(node: ServedNode, cars: str)
     for key in ("a", "b"):
         node.ask("PUT", f"{cars}/documents/{key}", {"vin": 1})
     made = node.ask("POST", f"{cars}/indexes", {"name": "by_vin", "fields": ["vin"], "unique": True})
-    assert (made.status, made.json["state"]) == (201, "failed")
-    assert made.json["detail"] == "documents 'a' and 'b' have the same vin"
+    assert (made.status, made.slug) == (409, "unique-violation")
+    assert "documents 'a' and 'b' have the same vin" in made.json["detail"]
 
 
 def test_a_bulk_load_says_which_lines_an_index_forbids(node: ServedNode, cars: str) -> None:

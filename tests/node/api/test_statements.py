@@ -362,7 +362,9 @@ def test_a_unique_index_replaces_one_that_has_failed(node: ServedNode) -> None:
     for key in "ab":
         rows(node, f"INSERT INTO mails VALUE {{'mail': 'x'}} AT '{key}'")
     path = "/v1/ledgers/shop/tables/mails/indexes"
-    node.ask("POST", path, {"name": "by_mail", "fields": ["mail"], "unique": True})
+    with pytest.MonkeyPatch.context() as patch:  # As if the leader was lost during the wait.
+        patch.setattr("node.service.index_builds.IndexBuild.restricts_writes", False)
+        node.ask("POST", path, {"name": "by_mail", "fields": ["mail"], "unique": True})
     eventually(lambda: node.ask("GET", path).json["indexes"][0]["state"] == "failed", "the index has failed")
     rows(node, "DELETE FROM mails BY id WHERE id = 'b'")
     rows(node, "CREATE UNIQUE INDEX ON mails (mail)")

@@ -32,7 +32,6 @@ def read(ledger):
     )
     assert ledger.query("SELECT VALUE h.data.n FROM history(cars) AS h") == [1, 1]
     assert ledger.query("SELECT VALUE n FROM cars WHERE tags = ?", ["x"]) == [1]
-    assert ledger.create_index("cars", "by_n", ["n"], unique=True).state == "failed"
 
 
 def write(ledger):

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from typing import Any, Literal, NamedTuple
 
 import msgspec
 
-from stele.client.callers import warn_caller
 from stele.client.encoding import append_json
 from stele.client.errors import Invalid
 from stele.client.limits import BULK_CHUNK_LINES_MAX, BULK_CHUNK_SIZE_BYTES_MAX
@@ -69,8 +68,6 @@ class ChunkBuilder:
         if type(line) is bytes:
             buffer += line
         else:
-            if self._end == 1 and _is_bare_document(line):
-                warn_caller("bulk refuses bare documents: pass BulkLine(key, document)")
             try:
                 append_json(line, buffer)
             except Invalid as error:
@@ -91,12 +88,6 @@ class ChunkBuilder:
         self._empty.clear()
         self._first = self._end
         return chunk
-
-
-def _is_bare_document(line: object) -> bool:
-    if isinstance(line, Mapping):
-        return not line.keys() <= {*BulkLine.__struct_fields__, "signed"}
-    return not (isinstance(line, msgspec.Raw) or hasattr(line, "data") or hasattr(line, "op"))
 
 
 def chunks_of(lines: Iterable[Line]) -> Iterator[Chunk]:

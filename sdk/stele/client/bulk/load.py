@@ -28,6 +28,7 @@ from stele.client.bulk.lines import (
 )
 from stele.client.errors import (
     Conflict,
+    LinesRefused,
     OutcomeUnknown,
     Problem,
     ServerFailed,
@@ -53,6 +54,8 @@ from stele.client.transport.outcome import in_doubt, is_refusal
 from stele.wire.results import Result
 
 _logger = logging.getLogger("stele.client")
+
+_NDJSON = "application/x-ndjson"
 
 ENDING_PROBLEMS = frozenset(
     (
@@ -99,9 +102,20 @@ class BulkReport(Result, frozen=True):
     left_out: int = 0
 
 
-def with_left_out(report: BulkReport, lines: object) -> BulkReport:
-    """Copy the count of skipped rows (`lines.left_out`, if present) into the report."""
-    return msgspec.structs.replace(report, left_out=getattr(lines, "left_out", 0))
+def final_report(report: BulkReport, lines: object) -> BulkReport:
+    """Add the count of skipped rows (`lines.left_out`, if present) to the report. Raises LinesRefused."""
+    report = msgspec.structs.replace(report, left_out=getattr(lines, "left_out", 0))
+    if not report.refused:
+        return report
+    first = report.refusals[0]
+    error = LinesRefused(
+        f"the load has stored {counted(report.accepted, 'line')}, and refused {report.refused} (line "
+        f"{first.line}: {first.problem.detail}). Correct the lines in `report.refusals`, and repeat the load "
+        f"with all lines and the idempotency key {report.idempotency_key}"
+    )
+    error.report, error.idempotency_key = report, report.idempotency_key
+    error.may_have_happened = report.accepted > 0
+    raise error
 
 
 class Load(ABC):
@@ -253,7 +267,7 @@ class BulkLoad(Load):
             "POST",
             self._session.path + "/bulk",
             query={"table": self._table, **identity},
-            headers={"Content-Type": "application/x-ndjson", "Stele-First-Line": str(before)},
+            headers={"Content-Type": _NDJSON, "Accept": _NDJSON, "Stele-First-Line": str(before)},
             idempotency_key=self._key,
         )
         response = None
@@ -425,7 +439,7 @@ async def load(load: Load, lines: Iterable[Line] | AsyncIterable[Line]) -> BulkR
     """
     source = asyncio.create_task(_pump(load, lines), name="stele bulk source")
     try:
-        return with_left_out(await load.run(), lines)
+        return final_report(await load.run(), lines)
     finally:
         source.cancel()
         await asyncio.gather(source, return_exceptions=True)

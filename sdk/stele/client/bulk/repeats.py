@@ -1,31 +1,35 @@
-"""Warn when a failed bulk write is retried with the same iterator, which would skip the consumed items."""
+"""Refuses the iterator of a failed bulk write, because a repeat with it would skip the consumed items."""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from typing import Any
 from weakref import WeakValueDictionary
 
-from stele.common.observer import log_warning
+from stele.client.errors import Invalid
 
 _CONSUMED = (
     "a failed call may have consumed items of this iterator, and of any file behind it, without writing "
     "them: repeat the call with a new one that begins with the first item, and keep the idempotency keys"
 )
+_HELD_ITERATORS_MAX = 16
 
 _consumed: WeakValueDictionary[int, Any] = WeakValueDictionary()
-"""The input iterators of failed bulk writes, by `id()`, so that reusing one can log a warning."""
+"""The input iterators of failed bulk writes, by `id()`."""
+_held: deque[object] = deque(maxlen=_HELD_ITERATORS_MAX)
+"""The latest of those that have no weak references, such as the results of `iter` and `map`."""
 
 
 @contextmanager
 def noting_consumption(items: object) -> Iterator[None]:
-    """Context manager: guard against retrying a failed write with a partly consumed iterator.
+    """Context manager: remember the iterator `items` if the body raises, and add a note to the exception.
 
-    If the body raises, add a note to the exception. If the same iterator is passed again, log a warning.
+    Raises Invalid for a remembered iterator.
     """
-    if id(items) in _consumed:
-        log_warning(_CONSUMED)
+    if id(items) in _consumed or id(items) in map(id, [*_held]):
+        raise Invalid(_CONSUMED)
     try:
         yield
     except BaseException as error:
@@ -33,6 +37,6 @@ def noting_consumption(items: object) -> Iterator[None]:
             error.add_note(_CONSUMED)
             try:
                 _consumed[id(items)] = items
-            except TypeError:  # It has no weak references, so its reuse cannot be noticed.
-                log_warning(_CONSUMED)
+            except TypeError:
+                _held.append(items)
         raise

@@ -11,13 +11,15 @@ from itertools import count
 import msgspec
 
 from stele.client.documents.operations import documents_in
-from stele.client.documents.read_conditions import warn_of_unchecked_reads
+from stele.client.documents.read_conditions import unchecked_read
 from stele.client.documents.updates import with_paths
 from stele.client.encoding import encode_json
 from stele.client.errors import (
     Invalid,
+    OwnWriteConflict,
     Problem,
     SteleError,
+    WritesFailed,
     error_of,
 )
 from stele.client.models import Write
@@ -56,6 +58,22 @@ async def write_batch(session: LedgerSession, writes: Sequence[Write]) -> list[C
         return await _send(session, texts, keys)
 
 
+def all_committed(outcomes: list[Committed | SteleError]) -> list[Committed]:
+    """Return the outcomes of a batch if none is an error. Raises WritesFailed."""
+    committed = [each for each in outcomes if isinstance(each, Committed)]
+    failed = [(place, each) for place, each in enumerate(outcomes) if isinstance(each, SteleError)]
+    if not failed:
+        return committed
+    place, first = failed[0]
+    error = WritesFailed(
+        f"{len(failed)} of {len(outcomes)} transactions have failed (writes[{place}]: {first}). Repeat only "
+        "those that have an error in `outcomes`, each with its error's idempotency key"
+    )
+    error.outcomes = outcomes
+    error.may_have_happened = bool(committed) or any(each.may_have_happened for _, each in failed)
+    raise error from first
+
+
 async def _send(session: LedgerSession, texts: list[bytes], keys: list[str]) -> list[Committed | SteleError]:
     found: dict[int, Committed | SteleError] = {}
     uncertain: set[int] = set()
@@ -66,7 +84,7 @@ async def _send(session: LedgerSession, texts: list[bytes], keys: list[str]) -> 
             answer = await session.call(Request("POST", session.path + "/batches", body=body))
             outcomes = _outcomes(answer, len(pending))
         except SteleError as error:
-            if attempt == 1 and not error.may_have_happened:
+            if attempt == 1 and (not error.may_have_happened or isinstance(error, OwnWriteConflict)):
                 raise
             found |= {place: copy(error) for place in pending}
             uncertain.update(pending if error.may_have_happened else ())
@@ -91,7 +109,7 @@ def _members(write: Write, idempotency_key: str) -> dict[str, object]:
     if write.read_seq is not None:
         members["read_seq"] = write.read_seq
         if not write.conditions:
-            warn_of_unchecked_reads()
+            raise unchecked_read()
     if write.context is not None:
         members["context"] = checked_context(write.context)
     return members

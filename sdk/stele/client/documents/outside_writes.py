@@ -212,9 +212,9 @@ class OutsideWrites:
         self._guard: _Guard | None = None if previous is None else previous._guard
         self._outer: list[OutsideWrites] = []
         self._is_running = False
-        self._rewinds: list[Callable[[], None]] = []
+        self._rewinds: list[tuple[object, Callable[[], None]]] = []
         while previous is not None and previous._rewinds:
-            previous._rewinds.pop()()
+            previous._rewinds.pop()[1]()
         if self._guard is not None:
             transaction.state.required_writes = self._guard.required_writes, self._guard.error
 
@@ -234,6 +234,10 @@ class OutsideWrites:
     @property
     def has_written(self) -> bool:
         return any(each.places for each in self._writes)
+
+    def rewinds(self, file: object) -> bool:
+        """Whether `file` is an attachment's source, which the next run reads from its start again."""
+        return any(file is each for each, _ in self._rewinds)
 
     def check_rerun(self, failure: SteleError) -> None:
         """Raise OwnWriteConflict if the `transact` callback must not be retried after `failure`.
@@ -294,10 +298,10 @@ def note_load(session: Session, table: str, idempotency_key: str) -> None:
     _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
 
 
-def before_rerun(rewind: Callable[[], None]) -> None:
-    """Register `rewind` to run before any enclosing `transact` retries, to reset an open input file."""
+def before_rerun(rewind: Callable[[], None], file: object = None) -> None:
+    """Register `rewind` to run before any enclosing `transact` retries, to reset the open input `file`."""
     for run in _running():
-        run._rewinds.append(rewind)
+        run._rewinds.append((file, rewind))
 
 
 def _places_of(request: Request) -> set[Place]:

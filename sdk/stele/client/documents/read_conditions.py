@@ -10,8 +10,7 @@ import weakref
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
-from stele.client.callers import warn_caller
-from stele.client.errors import NotFound
+from stele.client.errors import NotFound, UncheckedReadWarning
 from stele.client.models import Condition, Document, Read, Revision, Unchanged, VersionIs
 from stele.client.transport.write_order import DocumentName
 
@@ -19,10 +18,6 @@ R = TypeVar("R", Document, Revision, NotFound)
 
 CONDITIONS_MAX = 1_000
 """The most preconditions that a node accepts in one transaction."""
-
-
-class UncheckedReadWarning(UserWarning):
-    """A write was given the reads that it depends on, but no condition checks that they are still current."""
 
 
 class _Origin(weakref.ref[Any]):
@@ -48,20 +43,19 @@ def read_from(result: R, document: DocumentName) -> R:
 def conditions_of(ledger: str, reads: Sequence[Read], read_seq: int) -> list[Condition]:
     """Build write conditions that each document in `reads` is unchanged since it was read.
 
-    Warns of reads that cannot be traced to a document of `ledger`. `read_seq` is the oldest read's block.
+    Raises Invalid unless all reads can be traced to documents of `ledger`. `read_seq` is the oldest read's
+    block.
     """
+    if not reads:
+        raise unchecked_read()
     found: dict[tuple[str, str], Condition] = {}
-    is_complete = bool(reads)
     # A document's oldest read counts, and of a history the newest revision.
     for read in sorted(reads, key=lambda each: (each.read_seq, -getattr(each, "seq", 0))):
         origin = _origins.get(id(read))
         if origin is None or origin.document[0] != ledger:
-            is_complete = False
-            continue
+            raise unchecked_read()
         _, table, key = origin.document
         found.setdefault((table, key), _condition(read, table, key, read_seq))
-    if not is_complete:
-        warn_of_unchecked_reads()
     if len(found) > CONDITIONS_MAX:
         return [Unchanged(table) for table in dict.fromkeys(table for table, _ in found)]
     return list(found.values())
@@ -80,10 +74,9 @@ def _condition(read: Read, table: str, key: str, read_seq: int) -> Condition:
     return VersionIs(table, key, None if read.data is None else read.version)
 
 
-def warn_of_unchecked_reads() -> None:
-    message = (
-        "the write does not check all that was read: `read_seq` alone checks nothing, and `reads` checks "
-        "only the objects that get, scan and history of this ledger have returned. Pass `conditions`, such "
-        "as Unchanged(table, key), or pass the results in a list"
+def unchecked_read() -> UncheckedReadWarning:
+    return UncheckedReadWarning(
+        "nothing was written, because the write would not check all that was read: `read_seq` alone checks "
+        "nothing, and `reads` checks only the objects that get, scan and history of this ledger have "
+        "returned. Pass `conditions`, such as Unchanged(table, key), or pass those objects in a list"
     )
-    warn_caller(message, UncheckedReadWarning)

@@ -1,23 +1,28 @@
 """Runs a function again after its transaction has failed.
 
-At the first rerun, the client logs a warning if the function's closure, globals or `partial` arguments
-include an iterator. It does not see an iterator inside another object.
+A function that uses an iterator from outside does not run again, because it would miss the items that its
+first run has consumed. The client finds an iterator in the function's closure, globals, defaults and
+`partial` arguments. It does not see an iterator inside another object.
 
-Using the transaction's `read_seq` can also cause a second run, and the client then logs a warning. This can
-happen the first time that the function uses `read_seq` and has to wait for a busy document. It can also
-happen if `read_seq` is used in a helper that earlier calls of the function did not reach.
+Using the transaction's `read_seq` can also cause a second run. This can happen the first time that the
+function uses `read_seq` and has to wait for a busy document. It can also happen if `read_seq` is used in a
+helper that earlier calls of the function did not reach.
 """
 
 from __future__ import annotations
 
 import asyncio
+import dis
+import io
+import itertools
 import logging
 import random
+import sys
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
-from functools import partial
-from types import FunctionType
+from functools import lru_cache, partial
+from types import CodeType, FunctionType
 from typing import Any
 
 from stele.client.documents.outside_writes import OutsideWrites, Run
@@ -28,6 +33,7 @@ from stele.client.session import LedgerSession
 
 _logger = logging.getLogger("stele.client")
 
+_FUNCTIONS_CACHED = 256
 _DOUBLINGS_MAX = 60
 """Cap on the exponent of the retry backoff. A larger power of two could overflow a float."""
 
@@ -79,7 +85,6 @@ class Runs:
     def __init__(self, session: LedgerSession, task: asyncio.Task[Any] | None, work: object) -> None:
         """Start the retry deadline. `task` runs the callback `work`; None for a blocking callback."""
         self._session, self._task, self._work = session, task, work
-        self._has_rerun = False
         self._reruns = Reruns(session.transport.timeout_s)
         self._outside: OutsideWrites | None = None
         self._has_written_outside = False
@@ -106,26 +111,49 @@ class Runs:
         if failure is None or outside is None:
             raise error
         outside.check_rerun(failure)
+        if any(_is_input(each) and not outside.rewinds(each) for each in _values_used_by(self._work)):
+            raise _without_rerun(failure)
         wait_s = self._reruns.wait_s(failure, failure)
-        if isinstance(failure, RunAgain) or (not self._has_rerun and _has_iterator(self._work)):
-            reason = failure if isinstance(failure, RunAgain) else "transact runs a function again"
-            _logger.warning("%s. An iterator that its first run has advanced is not reset", reason)
-        self._has_rerun = True
         if self._has_written_outside and not has_warned:
             _logger.warning("transact runs a function again that has written outside its transaction")
         return wait_s
 
 
-def _has_iterator(work: object) -> bool:
-    """Whether a function's closure, globals or partial arguments include an iterator."""
+def _without_rerun(failure: SteleError) -> SteleError:
+    """The error for a transaction that has failed, and whose function uses an iterator."""
+    error = ConditionFailed(str(failure)) if isinstance(failure, RunAgain) else failure
+    error.args = (
+        f"{error}. The transaction was not committed, and its function cannot run again, because it uses an "
+        "iterator or file that it may have consumed: read the whole input into a list before transact",
+    )
+    return error
+
+
+def _values_used_by(work: object) -> list[object]:
+    """The values of a function's closure, globals, defaults and partial arguments."""
     values: list[object] = []
     while isinstance(work, partial):
         values += [*work.args, *work.keywords.values()]
         work = work.func
     if isinstance(function := getattr(work, "__func__", work), FunctionType):
-        values += map(function.__globals__.get, function.__code__.co_names)
+        values += map(function.__globals__.get, _global_names(function.__code__))
+        values += [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
         for cell in function.__closure__ or ():
             with suppress(ValueError):  # The variable has no value yet.
                 values.append(cell.cell_contents)
-    # `isinstance` would evaluate lazy proxies.
-    return any(issubclass(type(each), Iterator | AsyncIterator) for each in values)
+    return values
+
+
+@lru_cache(_FUNCTIONS_CACHED)
+def _global_names(code: CodeType) -> frozenset[str]:
+    """The globals that `code` and its inner functions read. `co_names` would include attributes."""
+    own = frozenset(each.argval for each in dis.get_instructions(code) if each.opname == "LOAD_GLOBAL")
+    return own.union(*[_global_names(each) for each in code.co_consts if isinstance(each, CodeType)])
+
+
+def _is_input(value: Any) -> bool:
+    """Whether `value` is an iterator that reading uses up, unlike a counter or a file for output."""
+    kind = type(value)  # `isinstance` would evaluate lazy proxies.
+    if issubclass(kind, io.IOBase):
+        return value not in (sys.stdout, sys.stderr) and (value.closed or value.readable())
+    return issubclass(kind, Iterator | AsyncIterator) and kind not in (itertools.count, itertools.cycle)

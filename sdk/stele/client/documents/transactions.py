@@ -16,11 +16,11 @@ from stele.client.bulk.load import BulkLoad, BulkReport, Load, OnAcknowledged, l
 from stele.client.bulk.repeats import noting_consumption
 from stele.client.bulk.signed_load import SignedLoad
 from stele.client.bulk.target import BulkTarget, Following, read_target
-from stele.client.documents.batches import write_batch
+from stele.client.documents.batches import all_committed, write_batch
 from stele.client.documents.open_transaction import ProvedLookup, TransactHints, Transaction
 from stele.client.documents.operations import documents_in, with_encoded_data
 from stele.client.documents.outside_writes import note_load
-from stele.client.documents.read_conditions import conditions_of, warn_of_unchecked_reads
+from stele.client.documents.read_conditions import conditions_of, unchecked_read
 from stele.client.documents.reruns import Runs
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
@@ -145,9 +145,9 @@ class Transactions:
         `transact` is simpler.
 
         `reads` are the results that the operations rely on, including NotFound errors. Without `conditions`,
-        each of these documents must still be as it was read; a read that names no document gets an
-        UncheckedReadWarning. With `conditions`, only those are checked: what an Unchanged condition names
-        must not have changed since the oldest read, or since the block `read_seq`.
+        each of these documents must still be as it was read; a read that names no document, or
+        `read_seq` alone, raises Invalid. With `conditions`, only those are checked: what an Unchanged
+        condition names must not have changed since the oldest read, or since the block `read_seq`.
 
         Raises ConditionFailed, LedgerReplaced, Invalid, NotFound, OutcomeUnknown.
 
@@ -158,7 +158,7 @@ class Transactions:
         if read_seq is not None and not conditions:
             conditions = conditions_of(self._session.name, reads, read_seq)
         elif is_iterator and not conditions:  # It was probably used up.
-            warn_of_unchecked_reads()
+            raise unchecked_read()
         body: dict[str, Any] = {"operations": with_paths(operations)}
         if conditions:
             body["conditions"] = list(conditions)
@@ -169,18 +169,20 @@ class Transactions:
             return await self._write_signed_body(body, encoded, idempotency_key)
         return await self.write_json(encode_json(body), idempotency_key=idempotency_key)
 
-    async def write_many(self, writes: Iterable[Write]) -> list[Committed | SteleError]:
+    async def write_many(self, writes: Iterable[Write]) -> list[Committed]:
         """Commit up to 1,000 independent transactions in one request, each in a block of its own.
 
-        Returns the outcome of each, in order: Committed, or the error that `write` would raise, with its
-        `idempotency_key`. After a temporary error, one may be committed later than those that follow it.
-        Raises, and writes nothing, if one is malformed or forbidden, and Invalid with a signer.
+        Returns their results in order. If any fails, the others still commit, and WritesFailed has all
+        outcomes. After a temporary error, one may be committed later than those that follow it. Any other
+        error means that nothing was written, as when one is malformed or forbidden, or with a signer.
         """
         if self._session.signer is not None:
             raise Invalid("write_many cannot sign: use write for each transaction")
         with noting_consumption(writes):
             found = await write_batch(self._session, [*writes])
-        return [each if isinstance(each, SteleError) else self._noted(each) for each in found]
+            return all_committed(
+                [each if isinstance(each, SteleError) else self._noted(each) for each in found]
+            )
 
     async def write_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
         """Commit a transaction whose request body is given as JSON text. See `write`."""
@@ -228,8 +230,9 @@ class Transactions:
 
         Uses bounded memory, and resumes after disconnects. `lines` are BulkLine structs, or their JSON text
         as bytes. A plain iterable is read on the event loop and must not block; an async one may. `table` is
-        the default for lines without one. Refused lines do not stop the load; the report lists them. At the
-        ledger's quota, the load ends with Conflict, which says how many documents were loaded.
+        the default for lines without one. Refused lines do not stop the load: after the last line, it raises
+        LinesRefused, which has the report. At the ledger's quota, the load ends with Conflict, which says how
+        many documents were loaded.
         `on_acknowledged` gets every acknowledgement in order, in batches. To finish an interrupted load,
         repeat it with the same lines and `idempotency_key`. A failed load has consumed a part of an
         iterator, so create a new one that begins with the first line. With a signer, each line is signed.

@@ -2,19 +2,29 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
 from stele.client.encoding import encode_json, texts_of
-from stele.client.errors import Gone, Invalid, NotFound, SteleError
-from stele.client.limits import QUERY_TIMEOUT_S
-from stele.client.results.rows import notify, warn
+from stele.client.errors import Conflict, Gone, Invalid, NotFound, SteleError, Unavailable
+from stele.client.limits import INDEX_POLL_S, INDEX_STALL_S_MAX, QUERY_TIMEOUT_S
+from stele.client.results.rows import warn
 from stele.client.session import LedgerSession
 from stele.client.transport.http import Request
 from stele.wire.ledgers import IndexInfo, IndexList, QueryStatistics, TableInfo, TableList, Usage
 
 _UNKNOWN_TO_OLDER_NODES = ("unknown-parameter", "upgrade-incomplete")
+
+
+def unless_failed(table: str, index: IndexInfo) -> IndexInfo:
+    """Return the index. Raises Conflict if its build has failed."""
+    if index.state == "failed":
+        what = f"index {index.name!r} of table {table!r} cannot be built"
+        raise Conflict(f"{what}: {index.detail}; correct the documents, drop it, and create it again")
+    return index
 
 
 class Tables:
@@ -58,8 +68,8 @@ class Tables:
 
         The arguments are those of `create_table`; None changes nothing. `fields` must include the present
         fields and checks; to remove any, use ALTER TABLE. Fields keep their PostgreSQL types and defaults. A
-        QueryNotice names the rules that are removed, such as NOT NULL. Raises ConstraintViolation, which
-        names a document that does not fit, Invalid and NotFound.
+        QueryNotice names those that a new type removes, and omitted nested fields. Raises
+        ConstraintViolation, which names a document that does not fit, Invalid and NotFound.
         """
         given = {
             "fields": fields if fields is None else texts_of(fields),
@@ -137,18 +147,39 @@ class Tables:
         A field is a path into documents, such as `address.city`. A `unique` index rejects documents whose
         fields have the same values as another document's, unless one of them is null or missing. A
         `provable` index of declared fields proves that a range is complete, its count, and the total of the
-        field `sum`. The index is built in the background: `index` reports its progress. Raises Invalid,
-        NotFound (no such table) and Conflict. Issues a QueryNotice if the build has already failed.
+        field `sum`.
+
+        The call waits until a unique or provable index is ready. If documents violate the index, it is
+        dropped, and the call raises UniqueViolation or ConstraintViolation. Any other index is built in the
+        background: `index` reports its progress. Also raises Invalid, NotFound (no such table) and Conflict.
         """
+        done, advanced_s = 0, time.monotonic()
+        while True:
+            index = await self.request_index(table, name, fields, unique=unique, provable=provable, sum=sum)
+            if index.state == "ready" or not (unique or provable):
+                return index
+            if index.documents_done != done:
+                done, advanced_s = index.documents_done, time.monotonic()
+            elif time.monotonic() > advanced_s + INDEX_STALL_S_MAX:
+                raise Unavailable(f"the build of index {name!r} has stalled: repeat the call to keep waiting")
+            await asyncio.sleep(INDEX_POLL_S)
+
+    async def request_index(
+        self, table: str, name: str, fields: Sequence[str], *, unique: bool, provable: bool, sum: str | None
+    ) -> IndexInfo:
+        """One request of `create_index`. The index may still be building."""
         settings: dict[str, object] = {"name": name, "fields": texts_of(fields), "unique": unique}
         if provable or sum is not None:  # Older nodes refuse these members.
             settings |= {"provable": provable, "sum": sum}
         body = encode_json(settings)
-        index = await self._session.fetch(Request("POST", self._index_path(table), body=body), IndexInfo)
-        if index.state == "failed":
-            what = f"index {name!r} of table {table!r} cannot be built, and enforces nothing"
-            notify(f"{what}: {index.detail}; correct the documents, drop it, and create it again")
-        return index
+        request = Request("POST", self._index_path(table), body=body, attempt_timeout_s=QUERY_TIMEOUT_S)
+        try:
+            index = await self._session.fetch(request, IndexInfo)
+        except Conflict as error:
+            if error.slug != "index-building":
+                raise
+            index = await self.index(table, name)
+        return unless_failed(table, index)
 
     async def index(self, table: str, name: str) -> IndexInfo:
         """One index and the progress of building it. Raises NotFound."""

@@ -160,7 +160,7 @@ def action_warnings(table: str, action: Action, before: Declaration, after: Decl
             return [ignored(f"field {name}", str(error))]
         return column_warnings(name, merged(wanted or Declaration(), after), after)
     if isinstance(action, ChangeField) and action.is_type:
-        return removal_warnings(table, Declaration((replace(old, not_null=False),)), Declaration((new,)))
+        return removal_warnings(table, Declaration((old,)), Declaration((new,)))
     return []
 
 

@@ -1,0 +1,73 @@
+"""Creating a unique index succeeds only once the index is in force."""
+
+from itertools import count
+
+import pytest
+
+from stele.client import BlockingClient, BulkLine, ConstraintViolation, UniqueViolation
+from tests.node.served import ServedNode
+
+pytestmark = pytest.mark.system
+
+_numbers = count()
+ROWS = 6_000
+"""More than one step of a build covers."""
+BY_N = {"name": "by_n", "fields": ["n"], "unique": True}
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with ServedNode(tmp_path_factory.mktemp("node")) as running:
+        yield running
+
+
+@pytest.fixture
+def books(node):
+    with BlockingClient(node.url) as client:
+        yield client.ledger(node.ledger(f"books{next(_numbers)}", "t"))
+
+
+def fill(books, *numbers):
+    books.bulk([BulkLine(f"k{place:04}", {"n": n}) for place, n in enumerate(numbers)], table="t")
+
+
+@pytest.mark.parametrize("rows", [2, ROWS])
+def test_duplicates_fail_the_call_and_leave_no_index(books, rows):
+    fill(books, *range(rows), 0)
+    with pytest.raises(UniqueViolation):
+        books.create_index("t", "by_n", ["n"], unique=True)
+    assert books.indexes("t") == []
+    books.delete("t", "k0000")
+    assert books.create_index("t", "by_n", ["n"], unique=True).state == "ready"
+    with pytest.raises(UniqueViolation):
+        books.put("t", "twin", {"n": rows - 1})
+
+
+def test_the_client_waits_longer_than_one_request(books, monkeypatch):
+    monkeypatch.setattr("node.api.v1.indexes.POLLING_CLIENT_WAIT_S", 0)
+    fill(books, *range(ROWS))
+    assert books.create_index("t", "by_n", ["n"], unique=True).state == "ready"
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "body"), [("POST", "/indexes", BY_N), ("PUT", "", {"indexes": [BY_N]})]
+)
+def test_the_routes_wait_too(node, books, monkeypatch, method, path, body):
+    def create():
+        return node.ask(method, f"/v1/ledgers/{books.name}/tables/t{path}", body)
+
+    fill(books, *range(ROWS), 0)
+    assert (create().slug, books.indexes("t")) == ("unique-violation", [])
+    books.delete("t", "k0000")
+    with monkeypatch.context() as patch:
+        patch.setattr("node.limits.QUERY_TIMEOUT_S", 0)
+        assert create().slug == "index-building"
+    assert (create().status, books.index("t", "by_n").state) == (200, "ready")
+
+
+def test_a_document_that_does_not_fit_a_provable_index_fails_the_call(books):
+    books.declare_table("t", ["n INT", "fee INT"])
+    fill(books, 1)
+    with pytest.raises(ConstraintViolation):
+        books.create_index("t", "by_n", ["n"], provable=True, sum="fee")
+    assert books.indexes("t") == []
