@@ -46,7 +46,7 @@ from storage.ledger_state import LedgerState, TableState, stored_block, stored_b
 UNREADABLE = (InvariantBroken, FormatError, msgspec.MsgspecError, struct.error, ValueError, LookupError)
 """The errors of a damaged row. They only end a survey: the scrub and fsck report damage."""
 
-_VERSION = b"learned-1"
+_VERSION = b"learned-2"
 """Part of the checksum. Change it when `Survey` records other things, so that older rows are ignored."""
 
 _LATER_BLOCKS_MAX = 20_000

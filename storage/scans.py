@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Generic, Literal, NamedTuple, TypeVar
 
 from stele.query.values.key_ranges import KeyRange
+from stele.query.values.needles import Needle
 from storage import keys, limits, rows
 from storage.database.disk import Disk
 
@@ -111,12 +112,12 @@ def live_documents(
     size_bytes_max: int,
     make: Make[_T],
     within: KeyRange = _ALL_KEYS,
-    needle: bytes = b"",
+    needle: Needle | None = None,
 ) -> Sifted[_T]:
     """A page of a table's live documents as of block `seq`, in key order (`View.scan`).
 
-    `base` is the table's row key prefix. Documents without the bytes `needle` are skipped, and count towards
-    `limit`. In a bounded range, deleted documents and keys of other lengths count as skipped.
+    `base` is the table's row key prefix. Documents that `needle` does not match are skipped, and count
+    towards `limit`. In a bounded range, deleted documents and keys of other lengths count as skipped.
     """
     if _CONTROL.search(prefix):
         return Sifted(
@@ -127,6 +128,7 @@ def live_documents(
     newest_place, key_at = keys.revision_suffix(seq, LEAF_MAX), len(base)
     found: list[_T] = []
     size_bytes = lacking = unfit = 0
+    search = None if needle is None else needle.search()
     rows_left, read_bytes_left = limits.SCAN_ROWS_MAX, 2 * limits.SCAN_SIZE_BYTES_MAX
     start: bytes | None = max(first, base + _behind(after))
     while start is not None:
@@ -160,7 +162,7 @@ def live_documents(
                 unfit += within is not _ALL_KEYS
             elif len(found) + lacking >= limit:
                 return Sifted(found, after, lacking + unfit)
-            elif needle and stored.find(needle, _HEAD) < 0:
+            elif search and not search(stored, _HEAD):
                 lacking += 1
             else:
                 size_bytes += len(stored) - _HEAD

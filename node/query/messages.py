@@ -54,7 +54,7 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     """The transaction's id, for TXID()."""
 
     strict: bool = False
-    """Whether a wrong type or a missing field is an error."""
+    """Whether a missing field is an error."""
 
     now: int | None = None
     """The statement's time, in microseconds since the epoch; None for the present."""

@@ -11,6 +11,7 @@ from stele.query.plan.journal import Walk
 from stele.query.plan.past import History, JournalRange, Past, Snapshot
 from stele.query.values.indexed import Contents
 from stele.query.values.key_ranges import KeyRange, KeyShapes
+from stele.query.values.needles import Needle
 from stele.rules.declaration import Declaration
 
 _Ranges = tuple[tuple[bytes, bytes], ...]
@@ -59,8 +60,8 @@ class Scan(_Read, frozen=True):
     """If set, the scan skips documents that certainly lack this field. Such a scan only serves to resolve an
     identifier in the statement, so its documents do not count as read.
     """
-    needle: bytes = b""
-    """The scan may skip documents that lack these bytes. They count as read."""
+    needle: Needle | None = None
+    """The scan may skip documents that do not match. They count as read."""
 
 
 class Between(_Read, frozen=True):

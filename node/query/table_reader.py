@@ -29,7 +29,6 @@ from node.query.pages import (
     history_after,
 )
 from node.query.revisions import members_in, read_revisions
-from stele.format.canonical import canonicalize
 from stele.format.errors import InvalidName
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
@@ -42,6 +41,7 @@ from stele.query.values.documents import read_page
 from stele.query.values.indexed import Declared
 from stele.query.values.key_ranges import KeyRange, KeyShapes
 from stele.query.values.model import Value
+from stele.query.values.needles import Needle
 from stele.query.values.order import TEXT
 from stele.query.values.projection import COMPLETION, Projection
 from stele.query.values.ranges import Bound, Range
@@ -172,8 +172,8 @@ class TableReader(Pager):
     def all(self) -> Iterator[_Pair]:
         return self._documents([self._wanted])
 
-    def containing(self, text: str) -> Iterator[_Pair]:
-        return self._documents([replace(self._wanted, needle=canonicalize(text))])
+    def containing(self, needle: Needle) -> Iterator[_Pair]:
+        return self._documents([replace(self._wanted, needle=needle)])
 
     def shapes(self, *, is_needed: bool) -> KeyShapes | None:
         past = self._wanted.past if isinstance(self._wanted.past, Snapshot) else None

@@ -15,8 +15,10 @@ from typing import Any, Protocol
 from msgspec.structs import replace
 
 from stele.query.values.decimals import is_numeric
-from stele.query.values.indexed import DAY, MINUTE, SECOND, YEAR, Contents, TimeTexts, shape_of
+from stele.query.values.indexed import DAY, KIND_BITS, MINUTE, SECOND, YEAR, Contents, TimeTexts, shape_of
 from stele.query.values.model import time_in
+from stele.query.values.number_texts import ANY_SHAPE, number_shape
+from stele.query.values.order import TEXT, TIME
 from stele.query.values.timestamps import Timestamp
 from storage import limits
 
@@ -63,14 +65,18 @@ class Survey:
     ) -> None:
         """Record which special cases occur in a document's indexed `values`.
 
-        These are strings that stand for times or numbers, and field names in another letter case.
+        These are the kinds of values, strings that stand for times or numbers, and field names in another
+        letter case.
         """
         for place, value in enumerate(values):
             kind = type(value)
-            if kind is str:
-                if "+" <= value < ":":
-                    self._note_text(place, value, document, paths[place])
-            elif (kind is list or kind is dict) and not self.contents[place].has_inner_texts:
+            if kind is str and "+" <= value < ":":
+                bit = self._note_text(place, value, document, paths[place])
+            else:
+                bit = KIND_BITS.get(kind, 0)
+            if bit & ~self.contents[place].kinds:
+                self._set(place, kinds=self.contents[place].kinds | bit)
+            if (kind is list or kind is dict) and not self.contents[place].has_inner_texts:
                 is_typed = document.may_have_ion_number(paths[place])
                 for each in islice(_leaves(value), limits.INDEX_VALUES_SIZE_BYTES_MAX):
                     if (
@@ -92,21 +98,29 @@ class Survey:
         """
         for place, column in enumerate(columns):
             before = [None] * place
+            plain: dict[type, Any] = {}
             for value in column:
                 kind = type(value)
                 if "+" <= value < ":" if kind is str else kind is list or kind is dict:
                     self.note(alike, paths, [*before, value])
+                else:
+                    plain[kind] = value
+            for value in plain.values():
+                self.note(alike, paths, [*before, value])
 
-    def _note_text(self, place: int, text: str, document: SurveyedDocument, path: tuple[str, ...]) -> None:
+    def _note_text(self, place: int, text: str, document: SurveyedDocument, path: tuple[str, ...]) -> int:
+        """Record a string that may be a time or a number, and return the bit of its kind."""
         if text[YEAR : YEAR + 1] in ("-", "T") and self._note_time(place, text):
-            return
+            return 1 << TIME
         known = self.contents[place]
         if not known.has_digit_texts and text >= "0":
             self._set(place, has_digit_texts=True)
-        if not known.has_number_texts and is_numeric(text):
-            self._set(place, has_number_texts=True)
+        if known.number_shape != ANY_SHAPE and is_numeric(text) and number_shape(text) != known.number_shape:
+            shape = ANY_SHAPE if known.number_shape else number_shape(text)
+            self._set(place, has_number_texts=True, number_shape=shape)
         if not known.has_ion_numbers and document.may_have_ion_number(path):
             self._set(place, has_ion_numbers=True)
+        return 1 << TEXT
 
     def _note_time(self, place: int, text: str) -> bool:
         """Return whether `text` is a timestamp; if so, record its format for index field number `place`."""

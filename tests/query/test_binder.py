@@ -10,6 +10,7 @@ from stele.query.execute.run import RunContext
 from stele.query.plan.statement import plan
 from stele.query.syntax.declarations import parse_declaration
 from stele.query.syntax.schema import Index
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.answers import json_of
 from stele.query.values.static_types import as_field
 from stele.rules.declaration import type_text
@@ -183,10 +184,10 @@ def test_other_undeclared_fields_get_no_warning(text):
         ("SELECT no FROM a JOIN p ON ref = no", ()),
     ],
 )
-def test_a_wrong_type_gets_one_warning_and_fails_in_strict_mode(text, parameters):
-    assert len(answer(text, *parameters)[1]) == 1
+def test_a_wrong_type_fails_unless_the_rules_are_permissive(text, parameters):
     with pytest.raises(EvaluationFailed):
-        answer(text, *parameters, strict=True)
+        answer(text, *parameters)
+    assert answer(PERMISSIVE + text, *parameters)[1] == []
 
 
 @pytest.mark.parametrize("closed", [False, True])
@@ -197,9 +198,11 @@ def test_an_outer_field_as_the_column_of_a_subquery_gets_a_warning_and_deletes_n
         answer("DELETE FROM a WHERE no IN (SELECT no FROM p)", closed=closed)
 
 
-def test_a_scalar_subquery_with_several_rows_gets_a_warning():
-    rows, warnings = answer("SELECT VALUE COALESCE((SELECT amt FROM p WHERE acct = no), 0) FROM a")
-    assert (rows, len(warnings)) == (["0"], 1)
+def test_a_scalar_subquery_with_several_rows_fails():
+    text = "SELECT VALUE COALESCE((SELECT amt FROM p WHERE acct = no), 0) FROM a"
+    with pytest.raises(EvaluationFailed, match="one value is needed"):
+        answer(text)
+    assert answer(PERMISSIVE + text) == (["0"], [])
 
 
 @pytest.mark.parametrize(
@@ -225,12 +228,12 @@ def test_an_impossible_date_as_a_bound_is_an_error(text, date):
     [
         ("SELECT COUNT(*) FROM p WHERE day IN ('2026-01-31', '2026-13-01')", (), "2026-13-01"),
         ("SELECT COUNT(*) FROM p WHERE day IN ?", (["2026-01-31", "2026-13-01"],), "2026-13-01"),
-        ("SELECT COALESCE(day, '2026-04-31') FROM p", (), "2026-04-31"),
         ("SELECT day - '2026-04-31' FROM p", (), "2026-04-31"),
     ],
 )
-def test_an_impossible_date_elsewhere_is_named_in_a_warning(text, parameters, value):
-    assert any(value in each for each in answer(text, *parameters)[1])
+def test_an_impossible_date_elsewhere_is_named_in_the_error(text, parameters, value):
+    with pytest.raises(EvaluationFailed, match=value):
+        answer(text, *parameters)
 
 
 @pytest.mark.parametrize(
@@ -242,11 +245,11 @@ def test_an_impossible_date_elsewhere_is_named_in_a_warning(text, parameters, va
         ("NULLIF(day, ?) > '2026-01-01'", 1),
     ],
 )
-def test_an_impossible_date_can_stand_for_no_date(condition, count):
-    text = f"SELECT VALUE COUNT(*) FROM p WHERE {condition}"  # noqa: S608
+def test_an_impossible_date_can_stand_for_no_date_under_permissive_rules(condition, count):
+    text = f"{PERMISSIVE} SELECT VALUE COUNT(*) FROM p WHERE {condition}"  # noqa: S608
     for statement in ((text, "0000-00-00"), (text.replace("?", "'0000-00-00'"),)):
         rows, warnings = answer(*statement)
-        assert (rows, len(warnings)) == ([count], 1)
+        assert (rows, len(warnings)) == ([count], 0)
 
 
 def test_an_impossible_time_as_a_bound_is_an_error():

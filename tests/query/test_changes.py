@@ -19,6 +19,7 @@ from stele.query.syntax.schema import (
     SchemaChange,
     UndropTable,
 )
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.answers import document_of
 from stele.query.values.model import MISSING
 
@@ -321,12 +322,14 @@ def test_other_comparisons_in_statements_that_write(condition: str, is_met: bool
 
 
 @pytest.mark.parametrize("condition", ["zip = 8001", "zip <> 8001", "zip IN (8001)", "zip NOT IN (1, 2)"])
-def test_strict_mode_compares_no_text_with_a_number(condition: str) -> None:
+def test_a_query_compares_no_text_with_a_number(condition: str) -> None:
     statement = SELECT + condition
     tables = {"t": table({"k": {"zip": "8001"}})}
-    assert len([*plan(statement, tables).rows(tables)]) == ("<>" in condition or "NOT" in condition)
+    assert len([*plan(PERMISSIVE + statement, tables).rows(tables)]) == (
+        "<>" in condition or "NOT" in condition
+    )
     with pytest.raises(QueryError, match="a text never equals a number"):
-        list(plan(statement, tables, strict=True).rows(tables))
+        list(plan(statement, tables).rows(tables))
 
 
 def test_statements_that_write_compare_no_field_with_a_list() -> None:
@@ -354,8 +357,11 @@ AMOUNTS: dict[str, Documents] = {
             "UPDATE t SET a = (SELECT COALESCE(SUM(amount), 0) FROM x)",
             "document 'n', field amount: SUM .* text",
         ),
-        ("UPDATE t SET a = (SELECT MAX(amount) FROM x)", "column 26: a number never equals a text"),
-        ("UPDATE t SET a = COLL_SUM(SELECT VALUE amount FROM x)", "COLL_SUM does not take"),
+        (
+            "UPDATE t SET a = (SELECT MAX(amount) FROM x)",
+            "field amount: .* is a text, which has no order with a number",
+        ),
+        ("UPDATE t SET a = COLL_SUM(SELECT VALUE amount FROM x)", "SUM takes numbers"),
         ("UPDATE t SET balance = balance - 100 AND owner = 'Eve'", "column 32: .*in SET, a comma"),
         ("UPDATE t SET owner = owner AND balance < 0", "document 'k', field owner: a condition is needed"),
         ("UPDATE t SET a = COALESCE(owner + 1, 0)", "document 'k', field owner: . does not take .* CAST"),

@@ -3,7 +3,6 @@
 import pytest
 
 from stele.query.errors import QueryError
-from stele.query.execute.run import RunContext
 from stele.query.plan.statement import plan
 from stele.query.syntax.schema import Index
 from tests.query.indexed import Indexed
@@ -114,10 +113,9 @@ def test_a_parameter_names_the_sort_key_in_brackets():
         "SELECT n, RANK() OVER (ORDER BY 1) FROM t",
     ],
 )
-def test_a_constant_key_gets_a_warning(statement):
-    context = RunContext()
-    assert run(statement, *["n"] * statement.count("?"), context=context)
-    assert ["BY takes a field" in each for each in context.warnings] == [True]
+def test_a_constant_key_is_refused(statement):
+    with pytest.raises(QueryError, match="BY takes a field"):
+        run(statement, *["n"] * statement.count("?"))
 
 
 @pytest.mark.parametrize(
@@ -146,14 +144,13 @@ def test_a_constant_key_chooses_no_documents_to_change(statement):
         "INSERT INTO E SELECT n AS z FROM t WHERE z = 1",
     ],
 )
-def test_an_alias_in_the_place_of_a_field_gets_a_warning(statement):
-    context = RunContext()
-    run(statement, context=context)
-    assert ["alias of a column" in each for each in context.warnings] == [True]
+def test_an_alias_in_the_place_of_a_field_is_refused(statement):
+    with pytest.raises(QueryError, match="alias of a column"):
+        run(statement)
 
 
 def test_an_alias_does_not_change_what_a_condition_counts():
-    assert run("SELECT COUNT(*) AS cancelled FROM t WHERE cancelled = TRUE") == [{"cancelled": 0}]
+    assert run("SELECT COUNT(*) AS cancelled FROM t WHERE t.cancelled = TRUE") == [{"cancelled": 0}]
 
 
 @pytest.mark.parametrize("statement", ["SELECT * FROM t WHERE n = @e", "INSERT INTO t (n) VALUES (@e)"])

@@ -35,6 +35,12 @@ DIFFERENT_IN_MODE = {
     "strict": {
         # `.*` may follow another one.
         "a.*.*.*.*",
+        # A quotient keeps its fraction.
+        "1 / 2",
+        # Values of different types are neither compared nor ordered.
+        "SELECT VALUE b.title FROM stores[*].books[*] AS b WHERE b.price IN (prices)",
+        "SELECT VALUE b.title FROM stores[*].books[*] AS b WHERE b.price NOT IN (prices)",
+        "COLL_MAX(<<1, 'non-number', NULL, MISSING>>)",
     },
 }
 
@@ -84,7 +90,7 @@ def is_same(left: Any, right: Any) -> bool:
 
 def holds(case: dict[str, Any], environment: Any, *, strict: bool) -> bool:
     try:
-        found = plan(case["statement"], environment, strict=strict).run(environment)
+        found = plan(case["statement"], environment, strict=strict, permissive=not strict).run(environment)
     except QueryError:
         return bool(case["expected"] == "error")
     if case["expected"] == "error":

@@ -219,14 +219,9 @@ AMOUNTS = [{"v": "9.50", "n": 1}, {"v": "100.00", "n": 2}, {"v": "25.10", "n": 3
         "SELECT a.v FROM t a JOIN t b ON a.v = b.n",
     ],
 )
-def test_numbers_in_texts_warn_once(text):
-    context = RunContext()
-    rows(text, AMOUNTS, context=context)
-    (warning,) = context.warnings
-    assert "DECIMAL" in warning
-    assert not any(each["v"] in warning for each in AMOUNTS)
-    with pytest.raises(QueryError):
-        rows(text, AMOUNTS, strict=True)
+def test_numbers_in_texts_are_refused(text):
+    with pytest.raises(QueryError, match="CAST"):
+        rows(text, AMOUNTS)
 
 
 @pytest.mark.parametrize("key", ["id", "CAST(v AS STRING)", "CAST(v AS DECIMAL)"])
@@ -245,4 +240,6 @@ def test_a_list_in_parentheses_has_members():
 
 def test_field_names_as_texts_and_negative_lengths():
     assert rows("SELECT e.'id' FROM t e", [{"id": 2}]) == [{"id": 2}]
-    assert rows("SELECT VALUE SUBSTRING('ledger', 2, id - 5) FROM t", [{"id": 2}]) == [MISSING]
+    assert rows("SELECT VALUE SUBSTRING('ledger', 2, id - 5) FROM t", [{"id": 2}], permissive=True) == [
+        MISSING
+    ]

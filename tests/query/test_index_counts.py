@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.ledger.transaction import Transaction
-from node.query.messages import Postgres
+from node.query.messages import Postgres, Refusal
 from node.stamps import Stamps
 from storage.commands import BuildIndex
 from storage.index import counting
@@ -153,11 +153,12 @@ def test_a_count_around_a_plain_subquery_reads_no_documents(driver, inner, outer
         ({"a.b": 1}, "a.b", "SELECT COUNT(*) FROM t WHERE a.b IS NULL"),
     ],
 )
-def test_a_count_keeps_its_warnings(driver, document, field, text):
+def test_a_count_keeps_its_warnings_and_errors(driver, document, field, text):
     created = committed(driver.one(driver.create_index("t", "i", field)))
     driver.apply(BuildIndex(LEDGER, "t", created.seq))
     write(driver, ("k", document))
-    assert len(run(driver, text).answer[1]) == 1
+    found = run(driver, text).answer
+    assert len(found[1]) == 1 if field == "a.b" else isinstance(found, Refusal)
 
 
 @pytest.mark.parametrize(

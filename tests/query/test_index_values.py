@@ -15,9 +15,9 @@ from node.query.codec import codec
 from node.query.reading import Tables
 from node.service.statement_reads import StatementReads
 from stele.query.errors import QueryError
-from stele.query.execute.run import RunContext
 from stele.query.plan.statement import plan
 from stele.query.syntax.schema import Index
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.decimals import DeclaredDecimal
 from stele.query.values.order import sort_key
 from stele.query.values.timestamps import Timestamp
@@ -159,12 +159,6 @@ def test_a_page_of_times_reads_few_documents(rest, precision, declaration):
     assert node.documents_read <= 6
 
 
-def test_an_index_does_not_hide_the_warning_of_number_texts():
-    context = RunContext()
-    assert answer(by_x([60, "75.50"]), "SELECT VALUE x FROM t WHERE x > 50", context=context) == [60]
-    assert len(context.warnings) == 1
-
-
 def run(replica, text):
     reads = StatementReads(_CALL, _VIEWS, replica.view())
     with reads.tables() as schema:
@@ -203,9 +197,9 @@ def test_a_transaction_conflicts_with_a_new_kind_of_value_in_its_result(rest, wr
     node.commit(first.transaction, first.written)
     reader, writer = (Steps(node.view(), dict(node.tables)) for _ in range(2))
     for steps in (reader, writer):
-        assert "new" not in steps.run(f"SELECT VALUE k FROM a BY k {rest}", [])
+        assert "new" not in steps.run(f"{PERMISSIVE} SELECT VALUE k FROM a BY k {rest}", [])
     writer.write("a", "new", written)
-    assert writer.run(f"SELECT VALUE k FROM a BY k {rest}", []) == ["new"]
+    assert writer.run(f"{PERMISSIVE} SELECT VALUE k FROM a BY k {rest}", []) == ["new"]
     assert node.commit(writer.transaction, writer.written)
     reader.write("b", "other", {})
     assert not node.commit(reader.transaction, reader.written)

@@ -23,6 +23,7 @@ from stele.query.execute import grouping, sorting
 from stele.query.plan import selection
 from stele.query.plan.statement import plan
 from stele.query.syntax.declarations import parse_declaration
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values import timestamps
 from stele.query.values.model import Exact
 from storage.commands import BuildIndex, Erase
@@ -347,7 +348,7 @@ def test_a_scan_in_place_of_an_index_reads_the_same_documents(tmp_path, monkeypa
         add_index(driver, "t", *fields)
     monkeypatch.setattr("node.service.scan_choice.LOOKUP_COST", 1_000)
     decoded = calls_of(monkeypatch, table_reader, "read_page")
-    text = f"SELECT VALUE n FROM t WHERE {condition}"
+    text = f"{PERMISSIVE} SELECT VALUE n FROM t WHERE {condition}"
     rows, warnings = ask(driver, text, requests=requests)
     by_scan = sorted(each for payloads, *_ in decoded for each in payloads)
     assert any(isinstance(wanted, Scan) and page.documents for wanted, page in requests)

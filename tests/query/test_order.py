@@ -35,7 +35,7 @@ def test_comparisons_and_ranges_follow_the_order(values, operator):
 @pytest.mark.parametrize("values", ASCENDING)
 def test_clauses_follow_the_order(values):
     def answer(text):
-        return plan(text, ()).run({}, [values[::-1] * 2])
+        return plan(text, (), permissive=True).run({}, [values[::-1] * 2])
 
     assert answer("SELECT VALUE k FROM ? AS v GROUP BY v AS k ORDER BY k") == values
     assert answer("SELECT VALUE [MIN(v), MAX(v)] FROM ? AS v") == [[values[0], values[-1]]]

@@ -28,7 +28,7 @@ from tests.query.indexed import PAGE_DOCUMENTS, Indexed
 def test_a_time_is_looked_for_among_texts() -> None:
     tables = {"t": {"a": {"x": "2026-12-22"}, "b": {"x": "2027"}, "c": {"x": 1}}}
     indexed = Indexed(tables, {"t": [Index("i", ("x",))]})
-    found = plan("SELECT * FROM t WHERE x < `2026-12-23`", tables, indexes=indexed.indexes)
+    found = plan("SELECT * FROM t WHERE x < `2026-12-23`", tables, indexes=indexed.indexes, permissive=True)
     assert list(found.rows(indexed.tables)) == [{"x": "2026-12-22"}]
 
 
@@ -72,7 +72,7 @@ def test_indexes_change_no_answer(dice: Random) -> None:
     last = dice.choice((None, None, first, first + 1, first + 4))
     text += "" if last is None else f" LIMIT {last - first}"
     text += f" OFFSET {first}" if first else ""
-    found = list(plan(text, tables, indexes=node.indexes).rows(node.tables, parameters))
+    found = list(plan(text, tables, indexes=node.indexes, permissive=True).rows(node.tables, parameters))
     if sorted_by:
         keys, wanted = ([order_key(row[-sorted_by:]) for row in rows] for rows in (found, expected))
         assert keys == wanted[first:last], text
@@ -240,7 +240,7 @@ INDEXES = {
         ("SELECT * FROM cars BY id WHERE id = 'car-001' OR make = 'Saab' AND year = 1960", 2, 2),
         ("SELECT * FROM cars AS c WHERE c.owner.id IS NULL", 0, 0),
         # A range stays within its type.
-        ("SELECT * FROM cars WHERE make > 5", 0, 0),
+        ("/*+ permissive */ SELECT * FROM cars WHERE make > 5", 0, 0),
         # Keys.
         ("SELECT * FROM cars BY id WHERE id IN ('car-007', 'car-008', 'none')", 2, 2),
         ("SELECT * FROM cars BY id WHERE id LIKE 'car-14%'", 10, 10),
@@ -435,7 +435,7 @@ def test_a_sorted_copy_finds_what_meets_the_condition() -> None:
     }
     node = Indexed(tables, dict.fromkeys(tables, ()))
     join = "SELECT VALUE [low, day] FROM t JOIN u ON day >= low AND day < high"
-    found = plan(join, tables).rows(node.tables)
+    found = plan(join, tables, permissive=True).rows(node.tables)
     assert sorted(found, key=order_key) == [[2, 2], [2, 2.5], [2, 3], ["1", "2"]]
     with pytest.raises(QueryError, match="does not take values of these types"):
         list(plan("DELETE FROM t USING u WHERE u.day > t.low", tables).changed(node.tables))

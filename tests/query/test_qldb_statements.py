@@ -192,7 +192,7 @@ def test_reading() -> None:
         seen.add(begin)
         reading = {name: table(each) if isinstance(each, dict) else each for name, each in tables.items()}
         names = [name for name in tables if isinstance(name, str)]
-        made = plan(statement, names)
+        made = plan(statement, names, permissive=True)
         found_rows = made.rows(reading, case["parameters_example"])
         assert sorted(map(json_of, found_rows)) == sorted(map(json_of, rows)), statement
     assert seen == {begin for begin, _, _ in READ}

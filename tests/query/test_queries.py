@@ -25,7 +25,7 @@ TABLE = st.lists(st.dictionaries(st.sampled_from("xyz"), VALUES), max_size=8)
 
 
 def rows(statement: str, tables: dict[str, Any], *parameters: Any) -> list[Any]:
-    return list(plan(statement, tables).rows(tables, parameters))
+    return list(plan(statement, tables, permissive=True).rows(tables, parameters))
 
 
 def alike(found: list[Any], expected: list[Any]) -> bool:

@@ -64,7 +64,8 @@ def test_the_first_revisions_equal_a_sort_of_all(driver, monkeypatch, seed):
         given = f"{text} LIMIT ? OFFSET ?", dice.choice([0, 1, 4, 9, 99]), dice.choice([0, 3])
         seq = dice.choice([None, None, dice.randint(2, last)])
         found, expected = run(driver, *given, seq=seq), sorting_all(driver, *given, seq=seq)
-        assert found.answer == expected.answer, (given, seq)
+        both_fail = all(isinstance(each.answer, Refusal) for each in (found, expected))  # At any revision.
+        assert found.answer == expected.answer or both_fail, (given, seq)
         cheaper += found.documents < expected.documents
     assert cheaper > 10
 
@@ -97,12 +98,11 @@ def test_times_are_sorted_after_the_clock_was_set_back(driver):
     assert run(driver, f"{OF_K} ORDER BY {TIME} DESC LIMIT 1").answer[0] == [b'{"n":0}']
 
 
-def test_strict_and_cosigned_queries_evaluate_all_revisions(driver):
+def test_a_condition_on_contents_evaluates_all_revisions(driver):
     for value in ("1", 2, 3):
         write(driver, ("k", {"n": value}))
     text = f"{OF_K} AND h.data.n > 0 ORDER BY {VERSION} DESC LIMIT 1"
-    assert isinstance(run(driver, text, strict=True).answer, Refusal)
-    assert run(driver, text, is_cosigned=True).answer[1]
+    assert isinstance(run(driver, text).answer, Refusal)
 
 
 @pytest.mark.parametrize(
@@ -127,9 +127,11 @@ def test_a_revision_beyond_the_limit_keeps_its_warning_or_error(driver, columns,
     assert run(driver, text).answer == expected
 
 
-def test_a_version_in_quotes_keeps_its_warning(driver):
+def test_a_version_in_quotes_is_refused(driver):
     write(driver, ("k", {"n": 0}))
-    assert run(driver, f"{OF_K} AND {VERSION} > ? ORDER BY {VERSION} LIMIT 1", "5").answer[1]
+    assert isinstance(
+        run(driver, f"{OF_K} AND {VERSION} > ? ORDER BY {VERSION} LIMIT 1", "5").answer, Refusal
+    )
 
 
 def test_a_transaction_gets_the_same_read_set(driver):

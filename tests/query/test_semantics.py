@@ -29,7 +29,7 @@ TABLES = {
 
 
 def answer(statement: str) -> Any:
-    return plan(statement, TABLES).run(TABLES)
+    return plan(statement, TABLES, permissive=True).run(TABLES)
 
 
 EXPRESSIONS: dict[str, list[tuple[str, Any]]] = {
@@ -319,7 +319,7 @@ BILLS = {
     ],
 )
 def test_texts_are_compared_with_times_as_times(condition: str, ids: list[int]) -> None:
-    rows = plan(f"SELECT VALUE id FROM bills WHERE {condition}", BILLS).run(BILLS)  # noqa: S608
+    rows = plan(f"SELECT VALUE id FROM bills WHERE {condition}", BILLS, permissive=True).run(BILLS)  # noqa: S608
     assert sorted(rows) == ids
 
 
@@ -334,7 +334,7 @@ def test_texts_are_compared_with_times_as_times(condition: str, ids: list[int]) 
 )
 def test_a_time_with_a_name_is_compared_as_a_time(comparison: str, ids: list[int]) -> None:
     statement = f"SELECT VALUE id FROM bills LET CAST(issued AS TIMESTAMP) AS u WHERE {comparison}"  # noqa: S608
-    assert plan(statement, BILLS).run(BILLS) == ids
+    assert plan(statement, BILLS, permissive=True).run(BILLS) == ids
 
 
 SEEN = {
@@ -377,7 +377,7 @@ SEEN = {
 )
 def test_times_computed_in_a_subquery_are_times_outside(query: str, expected: Any) -> None:
     statement = f"WITH k AS (SELECT id, CAST(seen AS TIMESTAMP) AS s FROM t) {query}"  # noqa: S608
-    assert plan(statement, SEEN).run(SEEN) == expected
+    assert plan(statement, SEEN, permissive=True).run(SEEN) == expected
 
 
 DAYS = {

@@ -1,7 +1,10 @@
-"""`TABLE q` keeps its released meaning, and warns if WITH has a query of that name."""
+"""`TABLE q` reads the stored table, and is refused if WITH has a query of that name."""
+
+from contextlib import nullcontext
 
 import pytest
 
+from stele.query.errors import QueryError
 from stele.query.plan.statement import plan
 from stele.query.values.model import Bag
 
@@ -9,16 +12,16 @@ TABLES = {"q": Bag([{"x": 1}])}
 
 
 @pytest.mark.parametrize(
-    ("statement", "x", "count"),
+    ("statement", "x", "is_refused"),
     [
-        ("WITH q AS (SELECT 2 AS x) TABLE q", 1, 1),
-        ("WITH Q AS (SELECT 2 AS x) SELECT * FROM (TABLE q) AS s", 1, 1),
-        ("WITH q AS (SELECT 2 AS x) SELECT * FROM q", 2, 0),
-        ("WITH r AS (SELECT 2 AS x) TABLE q", 1, 0),
-        ("WITH q AS (TABLE q) SELECT * FROM q", 1, 0),
+        ("WITH q AS (SELECT 2 AS x) TABLE q", 1, True),
+        ("WITH Q AS (SELECT 2 AS x) SELECT * FROM (TABLE q) AS s", 1, True),
+        ("WITH q AS (SELECT 2 AS x) SELECT * FROM q", 2, False),
+        ("WITH r AS (SELECT 2 AS x) TABLE q", 1, False),
+        ("WITH q AS (TABLE q) SELECT * FROM q", 1, False),
     ],
 )
-def test_only_an_ignored_query_gets_a_warning(statement, x, count):
-    planned, warnings = plan(statement, TABLES), []
-    planned.mistakes.report((), warnings.append)
-    assert (list(planned.run(TABLES)), len(warnings)) == ([{"x": x}], count)
+def test_only_an_ignored_query_is_refused(statement, x, is_refused):
+    assert list(plan(statement, TABLES, permissive=True).run(TABLES)) == [{"x": x}]
+    with pytest.raises(QueryError, match="TABLE reads") if is_refused else nullcontext():
+        plan(statement, TABLES).run(TABLES)

@@ -472,8 +472,9 @@ class ProvedState(msgspec.Struct, kw_only=True, frozen=True):
 class QueryBody(Strict, kw_only=True, frozen=True):
     """A PartiQL statement.
 
-    `parameters` replace the question marks in order, and `types` has their types by index. With `strict`, a
-    wrong type or a missing field is an error instead of MISSING.
+    `parameters` replace the question marks in order, and `types` has their types by index. A value of a
+    wrong type is an error, unless a query begins with `/*+ permissive */`. With `strict`, so is a missing
+    field.
 
     In the `dialect` "postgres", the statement has $1, $2 and so on, and `parameters` are texts or nulls.
     `parameter_types` are names of PostgreSQL's types; the node infers those that are null or left out.

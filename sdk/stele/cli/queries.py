@@ -66,6 +66,8 @@ def query(
     document is missing is proved only if a provable index serves the query, or if it states their keys.
     Standard error says whether it is, and how many documents of the tables are erased.
 
+    A value of a wrong type is an error, unless a query begins with /*+ permissive */.
+
     Parameters
     ----------
     statement
@@ -73,7 +75,7 @@ def query(
     parameters
         Values for the question marks, in order. Valid JSON is taken as such, anything else as text.
     strict
-        Treat a wrong type or a missing field as an error instead of MISSING.
+        Treat a missing field as an error instead of MISSING.
     verify
         Verify the answer. Without a key, trust the server's key on first use.
     complete

@@ -28,6 +28,7 @@ from stele.wire.errors import Invalid, NotProvable
 MEMORY_SIZE_BYTES_MAX = 2 << 30
 
 _UNCHECKED = "the answer is that of version 0.2.0; today's query would read ranges that the receipt lacks"
+_PERMISSIVE = "the rows follow permissive rules, and an ordinary query fails"
 _CORRECTED = "version 0.2.0 answered this statement wrongly, and has probably made the receipt"
 
 
@@ -75,8 +76,19 @@ def check_repeatable(statement: str) -> None:
 
 
 def recompute(case: Case) -> Outcome:
-    """Evaluate the statement, without a bound on time or memory."""
-    today = _evaluated(case, uses_v1_rules=False)
+    """Evaluate the statement, without a bound on time or memory.
+
+    Receipts have PartiQL's permissive rules. The error of an ordinary query is one of the warnings.
+    """
+    found = _by_version(case)
+    checked = found if found.refusal is not None else _evaluated(case, permissive=False)
+    if checked.refusal is not None and checked is not found and not checked.has_gaps:
+        found.warnings.append(f"{_PERMISSIVE}: {checked.refusal}")
+    return found
+
+
+def _by_version(case: Case) -> Outcome:
+    today = _evaluated(case)
     if case.version > 1:
         return today
     former = _evaluated(case, uses_v1_rules=True)
@@ -106,10 +118,10 @@ def _as_floats(value: Any) -> Any:
     return float(str(value)) if is_number else value
 
 
-def _evaluated(case: Case, *, uses_v1_rules: bool) -> Outcome:
+def _evaluated(case: Case, *, permissive: bool = True, uses_v1_rules: bool = False) -> Outcome:
     trial = None
     try:
-        trial = _trial(case, uses_v1_rules=uses_v1_rules)
+        trial = _trial(case, permissive=permissive, uses_v1_rules=uses_v1_rules)
         rows, size_bytes = [], 0
         for each in trial.rows():
             rows.append((text := json_of(each), types_of(each)))
@@ -127,7 +139,7 @@ def _evaluated(case: Case, *, uses_v1_rules: bool) -> Outcome:
     return Outcome(rows, trial.context.warnings, is_ordered=is_ordered, has_inner_field=trial.has_inner_field)
 
 
-def _trial(case: Case, *, uses_v1_rules: bool) -> Trial:
+def _trial(case: Case, *, permissive: bool, uses_v1_rules: bool) -> Trial:
     tables = outline_of(case.statement).tables
     check_repeatable(case.statement)
     if {*tables} != case.entries.keys():
@@ -136,7 +148,12 @@ def _trial(case: Case, *, uses_v1_rules: bool) -> Trial:
     unusable = {(entry.name, index.name) for entry in entries for index in entry.indexes}
     unusable -= {(each.table, each.index) for each in case.parts}
     statement = statement_of(
-        case.statement, entries, frozenset(unusable), strict=False, uses_v1_rules=uses_v1_rules
+        case.statement,
+        entries,
+        frozenset(unusable),
+        strict=False,
+        permissive=permissive,
+        uses_v1_rules=uses_v1_rules,
     )
     body = msgspec.json.decode(exact_request(case.parameters))
     statement.plan.check_parameters(len(body["parameters"]))

@@ -55,6 +55,7 @@ class Statement:
         unusable: frozenset[IndexName],
         *,
         strict: bool,
+        permissive: bool = False,
         uses_v1_rules: bool = False,
     ) -> None:
         """Plan the query `text` with the provable indexes that are not `unusable`. Raises QueryError."""
@@ -63,7 +64,7 @@ class Statement:
             name: [each for each in entry.indexes if each.provable and (name, each.name) not in unusable]
             for name, entry in self.entries.items()
         }
-        self._plan = partial(plan, text, strict=strict, uses_v1_rules=uses_v1_rules)
+        self._plan = partial(plan, text, strict=strict, permissive=permissive, uses_v1_rules=uses_v1_rules)
         self.plan = self._planned(self.indexes)
         readings = self.plan.readings
         self.in_key_order = {each.table for each in readings if each.access.order and not each.access.index}

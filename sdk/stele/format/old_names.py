@@ -201,14 +201,9 @@ MOVED: dict[str, dict[str, str]] = {
         "query.bind.scope": "holders key_slot normal",
     },
     "query.exclude": {"query.execute.columns": "*"},
-    "query.execute.doubts": {"query.execute.type_warnings": "* Doubt=TypeWarning doubt_of=type_warning_of"},
+    "query.execute.doubts": {"query.execute.type_warnings": "*"},
     "query.execute.joins": {"query.execute.run": "LOOKUP_DOCUMENTS"},
     "query.execute.sets": {"query.execute.grouping": "Grouping"},
-    "query.execute.type_warnings": {
-        "query.execute.type_warnings": (
-            "Doubt=TypeWarning doubt_of=type_warning_of doubt_of_order=order_warning_of"
-        )
-    },
     "query.execute.typed": {"query.postgres.compiler": "*"},
     "query.explain": {"query.plan.explain": "*"},
     "query.expressions": {"query.syntax.expressions": "*"},

@@ -32,7 +32,7 @@ class LiteralInvalid(QueryInvalid):
 class EvaluationFailed(QueryError):
     """The statement does not fit the data.
 
-    For example a division by zero, or a wrong type in strict mode.
+    For example a division by zero, or a wrong type.
     """
 
 

@@ -42,7 +42,6 @@ from stele.client.results.rows import (
     may_have_long_numbers,
     rows_of,
     warn,
-    warn_of_wrapped_parameter,
 )
 from stele.client.results.table import ResultTable
 from stele.client.session import LedgerSession, idempotency_key_of
@@ -122,7 +121,8 @@ class Queries:
         The result's `warnings` are also issued as QueryWarning or QueryNotice. Its `erased` counts the erased
         documents of the query's tables.
 
-        `strict`: a wrong type or a missing field is an error instead of MISSING.
+        A value of a wrong type raises Invalid, unless a query begins with `/*+ permissive */`. With `strict`,
+        so does a missing field.
 
         `timeout_s`: the seconds that the node gives the statement, instead of 30. Only a query can have more,
         up to the node's setting `query_timeout_max_s`; 0 asks for as much as the node allows. The call waits
@@ -517,7 +517,6 @@ class Queries:
         changes = may_change(statement)
         # An idempotency key does not cover table definitions: a repeated DROP could drop a new table.
         defines = changes and first_word(statement) in DEFINING
-        warn_of_wrapped_parameter(statement, parameters)
         body = {"statement": statement, **parameter_members(parameters), **signed}
         return Request(
             "POST",

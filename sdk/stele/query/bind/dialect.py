@@ -79,9 +79,6 @@ class Dialect:
     reports_mistakes: bool = True
     """A likely mistake, such as a misspelt field or a key that is compared with a number, is reported."""
 
-    checks_aliases: bool = True
-    """Warn if a clause such as WHERE uses a SELECT alias, and no document has a field of that name."""
-
     refuses_failed_casts: bool = False
     """A failed CAST raises an error, even if the dialect tolerates other type errors."""
 
@@ -89,12 +86,10 @@ class Dialect:
     """A name or clause that can be read in two ways is an error."""
 
     refuses_wrong_types: bool = False
-    """An operand of a wrong type is an error. Otherwise, the result is MISSING."""
+    """An operand of a wrong type is an error, and so is a comparison of different types.
 
-    refuses_mixed_types: bool = False
-    """Whether comparing values of different types is an error.
-
-    Index and join lookups must then also read values of other types, to fail as a full scan would.
+    Index and join lookups then also read values of other types, to fail as a full scan would. Otherwise
+    PartiQL's permissive rules apply: the result is MISSING, or false.
     """
 
     refuses_missing: bool = False
@@ -113,12 +108,14 @@ class Dialect:
         literals: Literals | None = None,
         *,
         strict: bool = False,
+        permissive: bool = False,
         writes: bool = False,
         uses_v1_rules: bool = False,
     ) -> Dialect:
         """Choose the dialect of a statement.
 
-        Writes have more checks, except over Ion, so that applications of QLDB run unchanged.
+        Writes have more checks, and are never permissive. Statements over Ion have none of these checks, so
+        that applications of QLDB run unchanged.
         """
         literals = literals or JSON_LITERALS
         is_guarded = writes and not literals.are_exact
@@ -126,8 +123,7 @@ class Dialect:
             _ION if literals.are_exact else _JSON,
             literals=literals,
             refuses_ambiguity=is_guarded,
-            refuses_wrong_types=is_guarded or strict,
-            refuses_mixed_types=is_guarded,
+            refuses_wrong_types=is_guarded or not (permissive or literals.are_exact),
             refuses_missing=strict,
             uses_v1_rules=uses_v1_rules,
         )
@@ -167,12 +163,11 @@ class Dialect:
         """
         if not self.refuses_wrong_types:
             return compute
-        scalars_only, stores_as_texts = not self.refuses_mixed_types, self.stores_as_texts
 
         def compare(*values: Value) -> Value:
             if len(set(map(type, values))) > 1:
-                values = (*alike(*values),) if stores_as_texts else values
-                check_one_type(values, scalars_only=scalars_only)
+                values = (*alike(*values),)
+                check_one_type(values)
             return compute(*values)
 
         return compare
@@ -200,7 +195,6 @@ _ION = Dialect(
     searches_ranges=False,
     counts_reads=True,
     reports_mistakes=False,
-    checks_aliases=False,
     refuses_failed_casts=True,
 )
 """The dialect of Amazon QLDB."""
@@ -211,6 +205,5 @@ POSTGRES = Dialect(
     converts_texts=False,
     overloads_operators=False,
     keeps_last_extreme=True,
-    checks_aliases=False,
 )
 """The dialect for PostgreSQL statements, whose names and types stele.query.postgres has already resolved."""

@@ -319,11 +319,11 @@ class ExpressionBinder:
         )
 
     def check_keys(self, clause: str, keys: Sequence[Node], *, are_numbers_meant: bool = True) -> None:
-        """Warn of a constant key, as in `ORDER BY 'year'`, where a field is likely meant."""
+        """Refuse a constant key, as in `ORDER BY 'year'`, where a field is likely meant."""
         for each in keys:
             is_number = isinstance(each, tree.Literal_) and type(each.value) is int
             if clauses.is_constant(each) and not (is_number and are_numbers_meant):
-                self._binder.mistakes.warn(clauses.constant_key(clause), each)
+                self._binder.mistakes.refuse(clauses.constant_key(clause), each)
 
     def sorts(self, order: Sequence[tree.Sort], scope: Scope) -> tuple[tree.Sort, ...]:
         return tuple([replace(each, expression=self.bound(each.expression, scope)) for each in order])

@@ -1,4 +1,4 @@
-"""Detect likely query mistakes using table schemas, so that warnings do not depend on the access path."""
+"""Detect likely query mistakes using table schemas, so that the access path does not matter."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from stele.query.syntax.tree import Name, Node, Operation
 from stele.query.values.decimals import as_number
 from stele.query.values.model import Value, as_time
 from stele.query.values.names import fold
-from stele.query.values.number_texts import UNFIT
 from stele.query.values.static_types import NUMBERS, TIMES, Type, of_value
 from stele.rules.declaration import quoted
 
@@ -29,6 +28,10 @@ _ADVICE = {
     "ARRAY": "to find an element, write x IN field",
     "OBJECT": "name one of its fields",
 }
+_UNFIT = (
+    "a declared decimal or time is compared with a value of another type, and never matches it: write a "
+    "number as 1234.50, and a time as 2026-03-29 or 2026-03-29T09:00:00Z"
+)
 _begins_with_date = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d)?|$)", re.ASCII).match
 
 
@@ -55,33 +58,28 @@ class Mistakes:
     def __init__(self, text: str, dialect: Dialect) -> None:
         self._text = text
         self._dialect = dialect
-        self._type_warnings: dict[str, None] = {}
+        self._errors: list[EvaluationFailed] = []
         self._warnings: dict[str, None] = {}
         self._expected: list[_ParameterCheck] = []
         self.suspects: dict[int | None, list[Suspect]] = {}
         """Possibly misspelt paths, by the `origin` of their root variable."""
+        self.optional_names: frozenset[str] = frozenset()
+        """The folded names that the statement tests with IS MISSING, which it does not expect to find."""
 
     def report(self, parameters: Sequence[Value], warn: Callable[[str], None]) -> None:
         """Check the parameters, and pass all warnings to `warn`.
 
-        Raises EvaluationFailed for an invalid date in an inequality, and in strict mode for a wrong type.
+        Raises EvaluationFailed for a mistake that would give a wrong answer.
         """
-        type_warnings, warnings = [*self._type_warnings], [*self._warnings]
+        for error in self._errors:
+            raise EvaluationFailed(error.without_position, self._text, error.at)
         for number, declared, node, is_compared, is_list in self._expected:
             given = parameters[number]
             for type_ in map(of_value, given if is_list and isinstance(given, list) else [given]):
-                if fact := _impossible(declared, type_):
-                    error = EvaluationFailed(f"parameter {number + 1}: {fact}", self._text, node.at)
-                    if is_ordering(node):
-                        raise error
-                    warnings.append(str(error))
-                    break
-                if is_compared and (fact := _mismatch(declared, type_)):
-                    type_warnings.append(self._placed(fact, node))
-                    break
-        if type_warnings and self._dialect.refuses_missing:
-            raise EvaluationFailed(type_warnings[0])
-        for text in (*type_warnings, *warnings):
+                fact = _impossible(declared, type_) if is_compared or is_ordering(node) else ""
+                if fact := fact or (_mismatch(declared, type_) if is_compared else ""):
+                    raise EvaluationFailed(f"parameter {number + 1}: {fact}", self._text, node.at)
+        for text in self._warnings:
             warn(text)
 
     def _placed(self, message: str, node: Node) -> str:
@@ -90,10 +88,14 @@ class Mistakes:
     def warn(self, message: str, node: Node) -> None:
         self._warnings[self._placed(message, node)] = None
 
+    def refuse(self, message: str, node: Node) -> None:
+        """Make each run fail, unless the rules are permissive."""
+        if self._dialect.refuses_wrong_types:
+            self._errors.append(EvaluationFailed(message, self._text, node.at))
+
     def wrong_type(self, declared: Type, consequence: str, node: Node) -> None:
-        """Warn of an operation that a declared type does not support. In strict mode, it fails."""
-        if self._dialect.reports_mistakes:
-            self._type_warnings[self._placed(f"{_described(declared)}, {consequence}", node)] = None
+        """Refuse an operation that a declared type does not support."""
+        self.refuse(f"{_described(declared)}, {consequence}", node)
 
     def beside(
         self, declared: Type, other: Type, node: Node, *, is_compared: bool, is_list: bool = False
@@ -103,20 +105,22 @@ class Mistakes:
         Raises LiteralInvalid for an invalid date in an inequality. In writes, mismatched comparisons are not
         reported here, because they are checked at run time for each document.
         """
-        is_compared = is_compared and not self._dialect.refuses_mixed_types
+        is_compared = (
+            is_compared and self._dialect.refuses_wrong_types and not self._dialect.refuses_ambiguity
+        )
         if other.parameter is not None:
             if is_compared or declared.kind in TIMES:
                 self._expected.append(_ParameterCheck(other.parameter, declared, node, is_compared, is_list))
-        elif fact := _impossible(declared, other):
-            if is_ordering(node):
-                raise LiteralInvalid(fact, self._text, node.at)
-            self.warn(fact, node)
-        elif is_compared and (fact := _mismatch(declared, other)):
-            self._type_warnings[self._placed(fact, node)] = None
+        elif (fact := _impossible(declared, other)) and is_ordering(node):
+            raise LiteralInvalid(fact, self._text, node.at)
+        elif is_compared and (fact := fact or _mismatch(declared, other)):
+            self.refuse(fact, node)
 
     def suspect(self, origins: Iterable[int | None], names: tuple[Name, ...], message: str) -> None:
         """Warn of a doubtful field path. The warning is dropped if a row that passes WHERE has the path."""
-        if not self._dialect.reports_mistakes:
+        if not self._dialect.reports_mistakes or any(
+            fold(each.text) in self.optional_names for each in names
+        ):
             return
         warning = self._placed(message, names[-1])
         self._warnings[warning] = None
@@ -135,19 +139,11 @@ def misspelt(name: Name, holders: Sequence[Type]) -> str:
     return f"no matching document has a field {quoted(name.text)}{hint}"
 
 
-def is_decided(left: Type, right: Type) -> bool:
-    """Whether a schema lets a comparison's types be checked up front, so that no per-row check is needed."""
-    return any(
-        own.is_declared and (other.kind != "ANY" or other.parameter is not None)
-        for own, other in ((left, right), (right, left))
-    )
-
-
 def is_ordering(node: Node) -> bool:
     """Whether `node` is `<`, `<=`, `>`, `>=` or BETWEEN.
 
-    With these operators, an invalid date is an error: `day < '0000-00-00'` would silently drop all rows.
-    With `=`, it is only a warning, because the value may be a placeholder for "no date".
+    With these operators, an invalid date is an error even under permissive rules: `day < '0000-00-00'` would
+    silently drop all rows.
     """
     return isinstance(node, Operation) and node.operator in ("<", "<=", ">", ">=", "BETWEEN")
 
@@ -161,7 +157,7 @@ def _impossible(declared: Type, other: Type) -> str:
 
 
 def _mismatch(declared: Type, other: Type) -> str:
-    """The warning if values of the two types can never match; else empty."""
+    """The error if values of the two types can never match; else empty."""
     family = _FAMILIES.get(declared.kind, declared.kind)
     if other.kind in ("ANY", "NULL") or family == _FAMILIES.get(other.kind, other.kind):
         return ""
@@ -169,9 +165,9 @@ def _mismatch(declared: Type, other: Type) -> str:
         return ""
     if other.kind == "STRING" and (declared.kind == "DECIMAL" or family == "time"):
         convert = as_time if family == "time" else as_number
-        return UNFIT if type(convert(other.text)) is str else ""
+        return _UNFIT if type(convert(other.text)) is str else ""
     if family == "time" and other.kind in NUMBERS:
-        return UNFIT
+        return _UNFIT
     return f"{_described(declared)}, and never matches another type: {_ADVICE[family]}"
 
 

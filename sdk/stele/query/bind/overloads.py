@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 from stele.format.wording import plural
 from stele.query.bind import checks
 from stele.query.bind.binder import Binder
+from stele.query.bind.inference import element_of
 from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed, suggestion
 from stele.query.syntax.comparisons import COMPARING, is_row
@@ -24,13 +25,25 @@ from stele.query.values.functions import (
     aggregate,
     aggregate_function,
 )
-from stele.query.values.model import MISSING, Binary, Value, as_text, as_time, as_whole, is_number, plain
-from stele.query.values.order import alike
+from stele.query.values.model import (
+    MISSING,
+    Binary,
+    Value,
+    as_text,
+    as_time,
+    as_whole,
+    is_number,
+    plain,
+)
+from stele.query.values.number_texts import check_extreme, check_kinds, one_of_each_type
+from stele.query.values.order import alike, sort_key
 from stele.query.values.static_types import Type
 from stele.query.values.string_agg import string_agg
 from stele.query.values.wrong_types import (
+    WAY_OUT_OF_CAST,
+    Comparisons,
     Members,
-    check_one_type,
+    check_numbers,
     check_single,
     refuse_numeric,
     typed,
@@ -100,32 +113,43 @@ def binary(binder: Binder, node: Operation, scope: Scope) -> Callable[..., Value
         wholes := [checks.instead_of_whole(binder, each, scope) for each in node.operands]
     ):
         return _of_values(_operator(binder, operators.OF_JSON[operator], node), max(wholes))
-    # PartiQL cuts 19 / 100 off to 0. With a declared table, that would be a wrong amount.
-    is_constant = (operator == "/" and not binder.declarations) and all(
+    # PartiQL's own rules cut 19 / 100 off to 0. With a declared table, that would be a wrong amount.
+    cuts = not (binder.dialect.refuses_wrong_types or binder.declarations)
+    is_constant = (operator == "/" and cuts) and all(
         isinstance(each, Literal_) and type(each.value) is int for each in node.operands
     )
     compute = _operator(binder, (operators.BINARY if is_constant else operators.OF_JSON)[operator], node)
-    if operator in _ARITHMETIC:
-        return binder.dialect.numeric(compute)
-    if operator in ("=", "<>"):
-        return binder.dialect.comparing(compute)
-    return compute
+    return binder.dialect.numeric(compute) if operator in _ARITHMETIC else compute
 
 
 def _operator(binder: Binder, compute: Callable[..., Value], node: Operation) -> Callable[..., Value]:
     return binder.dialect.checked(compute, f"{node.operator} does not take values of these types")
 
 
-def bound_of_between(binder: Binder, operator: str, node: Operation) -> Binary:
-    return _operator(binder, binder.dialect.operators[operator], node)
+def comparisons(binder: Binder, operator: str, node: Operation) -> Comparisons:
+    """The implementations of a comparison of single values, or of one bound of BETWEEN."""
+    compute = binder.dialect.operators[operator]
+    checked = (
+        binder.dialect.comparing(compute) if operator in ("=", "<>") else _operator(binder, compute, node)
+    )
+    return Comparisons(operator, compute, checked)
+
+
+def compares_values(binder: Binder, node: Operation, scope: Scope) -> bool:
+    """Whether `comparisons` implements an operator. Otherwise, `binary` does."""
+    return (
+        binder.dialect.overloads_operators
+        and node.operator in _ORDERING
+        and not any(is_row(each) or checks.instead_of_whole(binder, each, scope) for each in node.operands)
+    )
 
 
 def membership(binder: Binder, node: In) -> tuple[Callable[[list[Value]], Any], Binary]:
     """The two functions for IN: one builds the lookup set, and one tests a value against it."""
     if is_row(node.operand) and binder.dialect.compares_rows:
         return rows.RowMembers, partial(rows.RowMembers.has, equal=binder.dialect.equality())
-    has = partial(Members.has_of_one_type, scalars_only=not binder.dialect.refuses_mixed_types)
-    return binder.dialect.members, has if binder.dialect.refuses_wrong_types else Members.has
+    has = Members.has_of_one_type if binder.dialect.refuses_wrong_types else Members.has
+    return binder.dialect.members, has
 
 
 def matching(binder: Binder, node: Like) -> Overload:
@@ -152,8 +176,9 @@ def conversion(binder: Binder, node: Cast) -> Callable[[Value], Value]:
         separates_numbers=dialect.separates_numbers,
         formats=dialect.formats_as_texts,
     )
-    message = f"this is not a valid {node.type}"
-    return typed(convert, message) if dialect.refuses_failed_casts else dialect.checked(convert, message)
+    if dialect.refuses_failed_casts or dialect.refuses_wrong_types:
+        return typed(convert, f"this is not a valid {node.type}", WAY_OUT_OF_CAST)
+    return convert
 
 
 def check_count(binder: Binder, node: Call | Window, least: int, most: int | None) -> None:
@@ -178,9 +203,9 @@ def called(binder: Binder, node: Call, function: Function) -> Overload:
     if function.takes_numbers:
         compute = binder.dialect.numeric(compute)
     if node.function in COMPARING:
-        compute = _of_alike(
-            binder.dialect.comparing(compute) if binder.dialect.refuses_mixed_types else compute
-        )
+        # In a query, NULLIF(x, 'n/a') removes a placeholder from values of another type.
+        takes_any = node.function == "NULLIF" and not binder.dialect.refuses_ambiguity
+        compute = _of_alike(compute if takes_any else binder.dialect.comparing(compute))
     if node.function == "CONCAT":
         return Overload(compute, [as_text] * len(node.arguments))
     conversions = [
@@ -197,7 +222,9 @@ def function_of(binder: Binder, node: Call) -> Function:
         return binder.dialect.functions[node.function]
     name = node.function.removeprefix("COLL_")
     if name in AGGREGATES and name != node.function:
-        return aggregate_function(aggregating(binder, name, node, distinct=node.option == "DISTINCT"))
+        checks_texts = all(element_of(each).kind != "STRING" for each in node.arguments)
+        compute = aggregating(binder, name, node, distinct=node.option == "DISTINCT")
+        return aggregate_function(with_checks(binder, name, compute, checks_texts=checks_texts))
     hint = suggestion(node.function, [*FUNCTIONS, *OPTIONED, *AGGREGATES, "STRING_AGG"])
     raise binder.wrong(f"there is no function {node.function}{hint}", node)
 
@@ -205,7 +232,7 @@ def function_of(binder: Binder, node: Call) -> Function:
 def aggregating(
     binder: Binder, function: str, node: Node, *, distinct: bool
 ) -> Callable[[list[Value]], Value]:
-    """The implementation of an aggregate, for non-null values that `Compiler.aggregated` checked."""
+    """The implementation of an aggregate, for non-null values."""
     if isinstance(node, Aggregate) and function == "STRING_AGG":
         return partial(_joined_texts, binder, node)
     compute = partial(aggregate, function, distinct=distinct, key=binder.dialect.sort_key)
@@ -217,14 +244,29 @@ def aggregating(
         return lambda values: _checked_sum(binder, node, compute, [*map(digits_of, values)])
     if function in ("SUM", "AVG") and not binder.dialect.refuses_wrong_types:
         return partial(_checked_sum, binder, node, compute)
-    if not binder.dialect.refuses_mixed_types or function not in ("MIN", "MAX"):
-        return compute
+    return compute
 
-    def compare(values: list[Value]) -> Value:
-        check_at(binder, node, check_one_type, values)
-        return compute(values)
 
-    return compare
+def with_checks(
+    binder: Binder, function: str, compute: Callable[[list[Value]], Value], *, checks_texts: bool
+) -> Callable[[list[Value]], Value]:
+    """Wrap an aggregate to raise WrongValue. `checks_texts`: also for misordered numeric strings."""
+
+    def summed(values: list[Value]) -> Value:
+        found = compute(values)
+        if found is MISSING:
+            check_numbers(function, values)
+        return found
+
+    def extreme(values: list[Value]) -> Value:
+        found = compute(values)
+        check_kinds(map(sort_key, one_of_each_type(values)))
+        if checks_texts:
+            check_extreme(found, values, is_greatest=function == "MAX")
+        return found
+
+    checked = {"SUM": summed, "AVG": summed, "MIN": extreme, "MAX": extreme}
+    return checked.get(function, compute) if binder.dialect.refuses_wrong_types else compute
 
 
 def _joined_texts(binder: Binder, node: Aggregate, rows: list[Value]) -> Value:

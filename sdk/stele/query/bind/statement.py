@@ -20,6 +20,7 @@ from stele.query.bind.mistakes import misspelt
 from stele.query.bind.scope import Scope, Variable, variables
 from stele.query.syntax import tree
 from stele.query.syntax.tree import Node
+from stele.query.values.names import fold
 from stele.query.values.static_types import ANY, BOOL, CHANGE, INT, STRING, Type, of_declaration
 from stele.rules.declaration import quoted
 
@@ -53,9 +54,15 @@ def bind(node: Node, binder: Binder, scope: Scope, past_tables: Mapping[str, tre
     """
     if binder.dialect.uses_v1_rules:
         return Bound(node, ANY, {})
+    binder.mistakes.optional_names = _tested_for_absence(node)
     statements = _StatementBinder(binder, past_tables)
     found = statements.statement(node, scope)
     return Bound(found, rows_of(found), statements.expressions.parameters)
+
+
+def _tested_for_absence(node: Node) -> frozenset[str]:
+    tested = [each.operand for each in tree.outermost(node, tree.IsType) if each.type == "MISSING"]
+    return frozenset([fold(name) for name in map(tree.name_of, tested) if name])
 
 
 class _StatementBinder:
@@ -103,7 +110,7 @@ class _StatementBinder:
         if isinstance(node, tree.Source):
             if node.ignores_with:
                 message = "TABLE reads the stored table, not the query of WITH: write SELECT * FROM instead"
-                self._binder.mistakes.warn(message, node)
+                self._binder.mistakes.refuse(message, node)
             return self._source(node, lateral if node.is_lateral else scope)
         left, lefts = self._from(node.left, scope, lateral)
         right, rights = self._from(node.right, scope.bound(*lefts).for_sibling(), lateral.bound(*lefts))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -10,8 +10,7 @@ from typing import Any, NamedTuple
 from stele.query.bind import checks, overloads
 from stele.query.bind.binder import Alias, Binder, Contested, Meaning, Role, WholeTable, not_grouped
 from stele.query.bind.checks import NO_CONDITION, has_one_column
-from stele.query.bind.inference import element_of, type_of
-from stele.query.bind.mistakes import is_decided
+from stele.query.bind.inference import type_of
 from stele.query.bind.scope import Scope, Variable, key_slot, normal
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.resolution import (
@@ -19,6 +18,7 @@ from stele.query.execute.resolution import (
     Ranged,
     contested_value,
     converted,
+    document_read,
     each_element,
     each_field,
     field_read,
@@ -32,10 +32,10 @@ from stele.query.execute.resolution import (
     through,
 )
 from stele.query.execute.routines import called
-from stele.query.execute.run import Evaluate, Holds, Row, Run, Step, once_a_run
+from stele.query.execute.run import Evaluate, Holds, Row, Rows, Run, Step, once_a_run
 from stele.query.execute.sorting import SortKey
 from stele.query.execute.strict import Strict
-from stele.query.execute.type_warnings import WATCHED, Watch, order_warning_of, type_warning_of, watch_of
+from stele.query.execute.type_checks import blame_of, may_misorder
 from stele.query.syntax.comparisons import is_one_parameter, is_row
 from stele.query.syntax.tree import (
     Aggregate,
@@ -66,11 +66,11 @@ from stele.query.syntax.tree import (
     outermost,
 )
 from stele.query.values import like, operators, types
-from stele.query.values.functions import EXTREMES, aggregate
+from stele.query.values.decimals import NUMBER_TYPES
+from stele.query.values.functions import aggregate
 from stele.query.values.model import (
     MISSING,
     Bag,
-    Binary,
     Value,
     as_time,
     is_known,
@@ -80,13 +80,18 @@ from stele.query.values.model import (
     shown,
     unknown,
 )
-from stele.query.values.number_texts import COMPARED, MISORDERED, are_mixed, is_wrong_extreme, samples
+from stele.query.values.number_texts import check_extreme, check_pair
 from stele.query.values.order import equals
 from stele.query.values.static_types import coercion, with_scale
-from stele.query.values.wrong_types import check_single, typed
+from stele.query.values.wrong_types import Comparisons, WrongValue, check_single, typed
 
 _FAILING = (Call, Case, Cast, In, Like, Object)
 """Node types whose run-time errors get a source position added. Operators are handled separately."""
+
+_AGGREGATED_TYPES: dict[str, Container[type]] = {
+    **dict.fromkeys(("SUM", "AVG"), NUMBER_TYPES),
+    **dict.fromkeys(("ANY", "SOME", "EVERY"), (bool,)),
+}
 
 
 class Uses(NamedTuple):
@@ -140,7 +145,7 @@ class Compiler:
         """Whether a result depends on the order of the rows of the query that is being planned."""
 
         self.strict = Strict(binder) if self.dialect.refuses_missing else None
-        """The checks of strict mode; None in permissive mode."""
+        """The checks of strict mode, or None."""
 
         self._by_type: dict[type, Callable[[Any, Scope], Evaluate]] = {
             Literal_: self.literal,
@@ -218,10 +223,12 @@ class Compiler:
         checks.check_column(self.binder, node)
         return self.compile(node, scope, Role.OPERAND)
 
-    def sort_key(self, node: Node, scope: Scope) -> SortKey:
-        """As `compile`, for ORDER BY."""
-        type_warning = order_warning_of(self.binder, node, node, scope)
-        return SortKey(self.compile(node, scope), self.dialect.sort_key, type_warning)
+    def sort_key(self, node: Node, scope: Scope, rows: Rows | None = None) -> SortKey:
+        """As `compile`, for ORDER BY. An error names a document among the unsorted `rows`."""
+        value = self.compile(node, scope)
+        is_checked = may_misorder(self.binder, (node,), scope)
+        blame = blame_of(self.binder, node, value, scope, rows) if is_checked else None
+        return SortKey(value, self.dialect.sort_key, blame)
 
     def unwrapped(self, evaluate: Evaluate) -> Evaluate:
         return (lambda row: plain(evaluate(row))) if self.dialect.has_exact_values else evaluate
@@ -243,20 +250,18 @@ class Compiler:
         return lambda row: [next(iter(each.values()), MISSING) for each in found(row)]
 
     def one_value(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
-        """Compile a scalar subquery: NULL without rows, MISSING and a warning with several."""
+        """Compile a scalar subquery: NULL without rows. Several rows count as a wrong type."""
         found = self.collection(node, scope)
         if not has_one_column(node):
             return found
-        several = "one value is needed here, and the query has several rows, so its value is missing"
-        warning = str(self.binder.failed(f"{several}: add an aggregate, or ORDER BY and LIMIT 1", node))
 
         def only(row: Row) -> Value:
             values = found(row)
             if len(values) > 1:
                 if self.dialect.refuses_wrong_types:
                     message = f"one value is needed here, and there are {len(values)} rows"
-                    raise self.binder.failed(message, node)
-                row[0].context.warn(warning)
+                    advice = "write IN, or add an aggregate, or ORDER BY and LIMIT 1"
+                    raise self.binder.failed(f"{document_read(scope, row)}{message}: {advice}", node)
                 return MISSING
             return next(iter(values[0].values()), MISSING) if values else None
 
@@ -291,14 +296,14 @@ class Compiler:
         return compute
 
     def object_of(self, pairs: Iterable[tuple[Value, Value]], node: Node) -> dict[str, Value]:
-        """Build an object from (name, value) pairs. Non-string names are skipped, or fail in strict mode."""
+        """Build an object from (name, value) pairs. A pair with an unknown name is skipped."""
         fields = []
         for given, value in pairs:
             name = self.dialect.stored(given)
             if type(name) is str:
                 fields.append((name, value))
-            elif self.strict is not None:
-                raise self.strict.failed("a field name must be text", node)
+            elif self.strict is not None or (self.dialect.refuses_wrong_types and is_known(name)):
+                raise self.binder.failed("a field name must be text: write CAST(… AS STRING)", node)
         return object_of(fields)
 
     # Names and paths.
@@ -390,10 +395,9 @@ class Compiler:
         if node.operator == "BETWEEN":
             return self.located(self._between(node, scope, *operands), node, scope)
         left, right = operands
+        if overloads.compares_values(self.binder, node, scope):
+            return self._comparison(node, scope, left, right)
         compute = overloads.binary(self.binder, node, scope)
-        watch = watch_of(self.binder, node.operator, node, node.operands, scope)
-        if watch is not None:
-            return self._watched(node, scope, operands, compute, watch)
         if isinstance(node.operands[1], Literal_):
             constant = plain(node.operands[1].value)
 
@@ -419,17 +423,27 @@ class Compiler:
             return self.compile(node, scope, Role.TERM)
         return self.operand(node, scope)
 
-    def _watched(
-        self, node: Operation, scope: Scope, operands: Sequence[Evaluate], compute: Binary, watch: Watch
-    ) -> Evaluate:
-        left, right = operands
+    def _comparisons(self, operator: str, node: Operation, other: Node, scope: Scope) -> Comparisons:
+        """The functions that compare the first operand of `node` with `other`."""
+        found = overloads.comparisons(self.binder, operator, node)
+        if operator not in ("=", "<>") and may_misorder(self.binder, (node.operands[0], other), scope):
+            compute = found[str, str]
+
+            def of_texts(left: str, right: str) -> Value:
+                check_pair(left, right)
+                return compute(left, right)
+
+            found[str, str] = of_texts
+        return found
+
+    def _comparison(self, node: Operation, scope: Scope, left: Evaluate, right: Evaluate) -> Evaluate:
+        by_types = self._comparisons(node.operator, node, node.operands[1], scope)
+        constant = node.operands[1].value if isinstance(node.operands[1], Literal_) else None
 
         def compare(row: Row) -> Value:
             try:
-                first, second = left(row), right(row)
-                if type(first) in WATCHED or type(second) in WATCHED:
-                    watch(row, first, second)
-                return compute(first, second)
+                first, second = left(row), right(row) if constant is None else constant
+                return by_types[type(first), type(second)](first, second)
             except EvaluationFailed as error:
                 raise self.placed(error, node, scope, row) from None
 
@@ -439,13 +453,9 @@ class Compiler:
         self, node: Operation, scope: Scope, value: Evaluate, low: Evaluate, high: Evaluate
     ) -> Evaluate:
         """Compile BETWEEN. As with AND, an error in one bound is ignored if the other is not met."""
-        operand, least, most = node.operands
+        _, least, most = node.operands
         compare = [
-            (
-                overloads.bound_of_between(self.binder, operator, node),
-                bound,
-                watch_of(self.binder, operator, node, (operand, side), scope),
-            )
+            (self._comparisons(operator, node, side, scope), bound)
             for operator, side, bound in ((">=", least, low), ("<=", most, high))
         ]
 
@@ -453,12 +463,10 @@ class Compiler:
             given = value(row)
             found: Value = True
             failed: EvaluationFailed | None = None
-            for is_within, bound, watch in compare:
+            for by_types, bound in compare:
                 try:
                     limit = bound(row)
-                    if watch is not None and (type(given) in WATCHED or type(limit) in WATCHED):
-                        watch(row, given, limit)
-                    found = operators.both(found, is_within(given, limit))
+                    found = operators.both(found, by_types[type(given), type(limit)](given, limit))
                 except EvaluationFailed as error:
                     failed = failed or error
             if failed is not None and found is True:
@@ -524,12 +532,13 @@ class Compiler:
     def _part(self, node: Node, scope: Scope) -> Holds:
         """Compile a condition without AND or OR to a predicate that tests whether it is TRUE for a row."""
         truth = self._truth(node, scope)
-        if not self.dialect.refuses_ambiguity:
+        if not self.dialect.refuses_wrong_types or type_of(node).kind == "BOOL":
             return lambda row: truth(row) is True
 
         def is_met(row: Row) -> bool:
             value = truth(row)
-            self._check_truth(value, node, scope, row)
+            if type(value) is not bool:
+                self._check_truth(value, node, scope, row)
             return value is True
 
         return is_met
@@ -552,29 +561,11 @@ class Compiler:
         checks.check_comparison(self.binder, node, scope)
         members_of, has = overloads.membership(self.binder, node)
         operand = self.operand(node.operand, scope)
-        given = type_of(node.operand)
-        listed = node.collection.items if isinstance(node.collection, Collection) else ()
-        among = (
-            type_of(node.collection)
-            if isinstance(node.collection, Parameter)
-            else element_of(node.collection)
-        )
-        is_checked = self.dialect.refuses_wrong_types or is_row(node.operand)
-        is_checked |= all(is_decided(given, each) for each in [*map(type_of, listed)] or [among])
-        type_warning = None if is_checked else type_warning_of(self.binder, node, (node.operand,), scope)
-
-        def look_up(members: Any, examples: Sequence[Value], value: Value, row: Row) -> Value:
-            is_member = has(members, value)
-            for example in () if is_member is True else examples:
-                if type_warning and type(example) is not type(value) and are_mixed(value, example):
-                    type_warning(row, COMPARED)
-            return is_member
-
         if isinstance(node.collection, Collection) and not is_row(node.operand):
             values = [each.value for each in node.collection.items if isinstance(each, Literal_)]
             if len(values) == len(node.collection.items):
-                constant, examples = members_of(values), samples(values)
-                return lambda row: look_up(constant, examples, operand(row), row)
+                constant = members_of(values)
+                return lambda row: has(constant, operand(row))
         collection, uses = self.tracked(node.collection, scope, self.candidates)
         if scope.width > 1 and not any(0 < slot < scope.width for slot in uses.certain):
             collection = once_a_run(collection, scope.width)
@@ -605,9 +596,9 @@ class Compiler:
                 check_single(value, elements, whole)
             run: Run = row[0]
             built: Any = run.built.get(is_among)
-            if built is None or built[0].elements is not elements:
-                built = run.built[is_among] = members_of(elements), samples(elements)
-            return look_up(built[0], built[1], value, row)
+            if built is None or built.elements is not elements:
+                built = run.built[is_among] = members_of(elements)
+            return has(built, value)
 
         return is_among
 
@@ -655,12 +646,15 @@ class Compiler:
         if function.defaults_to_now and not node.arguments:
             return lambda row: overload.compute(row[0].context.now)
         compile_ = self.collection if overloads.takes_query(node) else self.single
+        if node.function in ("GREATEST", "LEAST") and may_misorder(self.binder, node.arguments, scope):
+            overload = overload._replace(compute=_extreme(overload.compute, node.function == "GREATEST"))
         return _applied(overload, [compile_(each, scope) for each in node.arguments])
 
     def aggregated(self, function: str, argument: Evaluate, node: Node, scope: Scope) -> Evaluate:
-        """Wrap an aggregate's argument to fail on wrong types, if the dialect checks them."""
-        if not self.dialect.refuses_wrong_types or function == "STRING_AGG":
+        """Wrap an aggregate's argument to check each value's type, if the dialect does so."""
+        if not self.dialect.refuses_wrong_types or function not in _AGGREGATED_TYPES:
             return argument
+        fitting = _AGGREGATED_TYPES[function]
         check = typed(
             lambda value: aggregate(function, [value], distinct=False),
             f"{function} does not take values of these types",
@@ -668,26 +662,33 @@ class Compiler:
 
         def compute(row: Row) -> Value:
             value = argument(row)
-            if is_known(value):
-                check(value)
+            if type(value) not in fitting and is_known(value):
+                try:
+                    check(value)
+                except EvaluationFailed as error:
+                    raise self.placed(error, node, scope, row) from None
             return value
 
-        return self.located(compute, node, scope)
+        return compute
 
-    def aggregating(self, node: Aggregate, scope: Scope) -> Callable[[list[Value], Row], Value]:
-        """Compile an aggregate to a function of a group's non-null values."""
+    def aggregating(
+        self, node: Aggregate, argument: Evaluate | None, scope: Scope, rows: Rows
+    ) -> Callable[[list[Value], Row], Value]:
+        """Compile an aggregate of `rows` to a function of a group's non-null values."""
         if (routine := node.routine) is not None:
             return lambda values, row: routine.compute(values)
         compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
-        type_warning = None
-        if node.argument is not None and node.function in EXTREMES:
-            type_warning = order_warning_of(self.binder, node, node.argument, scope)
+        if node.argument is None or argument is None:
+            return lambda values, row: compute(values)
+        checks_texts = may_misorder(self.binder, (node.argument,), scope)
+        compute = overloads.with_checks(self.binder, node.function, compute, checks_texts=checks_texts)
+        blame = blame_of(self.binder, node.argument, argument, scope, rows)
 
         def checked(values: list[Value], row: Row) -> Value:
-            result = compute(values)
-            if type_warning is not None and is_wrong_extreme(node.function, result, values):
-                type_warning(row, MISORDERED)
-            return result
+            try:
+                return compute(values)
+            except WrongValue as error:
+                raise blame(error, row) from None
 
         return checked
 
@@ -729,6 +730,17 @@ def _is_constant(node: object) -> bool:
         isinstance(part, Call) and part.routine is None and _is_constant(part.arguments)
         for part in outermost(node, (Name, Select, SetOperation, Aggregate, Window, WorkingTable, Call))
     )
+
+
+def _extreme(compute: Callable[..., Value], is_greatest: bool) -> Callable[..., Value]:
+    """Wrap GREATEST or LEAST to refuse misordered numeric strings."""
+
+    def checked(*values: Value) -> Value:
+        found = compute(*values)
+        check_extreme(found, values, is_greatest=is_greatest)
+        return found
+
+    return checked
 
 
 def _members(items: list[Value]) -> Value:

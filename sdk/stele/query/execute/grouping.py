@@ -1,7 +1,7 @@
 """GROUP BY and aggregates.
 
 Each group buffers its values, and periodically flushes them to accumulators. An accumulator reduces them to a
-few values with the same aggregate, so flushing does not change results, warnings or errors.
+few values with the same aggregate, so flushing does not change results or errors.
 """
 
 from __future__ import annotations
@@ -12,9 +12,7 @@ from typing import Any, NamedTuple, Protocol
 
 from stele.query.bind import overloads
 from stele.query.bind.binder import Binder
-from stele.query.bind.scope import Scope
 from stele.query.execute.run import Evaluate, Row
-from stele.query.execute.type_warnings import order_warning_of
 from stele.query.syntax.tree import Aggregate
 from stele.query.values.arithmetic import RunningSum, mean
 from stele.query.values.functions import EXTREMES
@@ -142,15 +140,13 @@ def _identities(values: Sequence[Value]) -> object:
     return tuple([each if type(each) is str else _identity(each) for each in values])
 
 
-def accumulator_of(
-    binder: Binder, node: Aggregate, scope: Scope, compute: Compute
-) -> Callable[[], Accumulator] | None:
+def accumulator_of(binder: Binder, node: Aggregate, compute: Compute) -> Callable[[], Accumulator] | None:
     """Return a factory of accumulators that compute the aggregate incrementally.
 
-    Returns None if the aggregate needs all values at once, or if the statement writes or uses Ion values.
+    Returns None if the aggregate needs all values at once, or if the statement uses Ion values.
     """
     function = node.function
-    if binder.dialect.has_exact_values or binder.dialect.refuses_mixed_types or function == "STRING_AGG":
+    if binder.dialect.has_exact_values or function == "STRING_AGG":
         return None
     if node.routine is not None:
         return None if node.routine.fold is None else partial(_FoldAccumulator, node.routine.fold, compute)
@@ -158,16 +154,13 @@ def accumulator_of(
         return None if function in EXTREMES else partial(_Distinct, compute)
     if function == "COUNT":
         return _Count
-    is_sum = function in ("SUM", "AVG")
-    of_values = overloads.aggregating(binder, "SUM" if is_sum else function, node, distinct=False)
-    if is_sum:
-        return partial(_Sum, of_values, is_mean=function == "AVG")
-    if function in EXTREMES and node.argument and order_warning_of(binder, node, node.argument, scope):
-        return partial(
-            _FoldAccumulator,
-            lambda values: [of_values(values), *witnesses_of_order(function, values)],
-            compute,
-        )
+    if function in ("SUM", "AVG"):
+        of_terms = overloads.aggregating(binder, "SUM", node, distinct=False)
+        return partial(_Sum, of_terms, compute, is_mean=function == "AVG")
+    of_values = overloads.aggregating(binder, function, node, distinct=False)
+    if function in EXTREMES and binder.dialect.refuses_wrong_types:
+        witnesses = partial(witnesses_of_order, is_greatest=function == "MAX")
+        return partial(_FoldAccumulator, lambda values: [of_values(values), *witnesses(values)], compute)
     return partial(_FoldAccumulator, lambda values: [of_values(values)], compute)
 
 
@@ -185,9 +178,10 @@ class _Count:
 
 
 class _Sum:
-    __slots__ = ("_compute", "_count", "_is_mean", "_sum")
+    __slots__ = ("_compute", "_count", "_is_mean", "_of_terms", "_sum")
 
-    def __init__(self, compute: Callable[[list[Value]], Value], *, is_mean: bool) -> None:
+    def __init__(self, of_terms: Callable[[list[Value]], Value], compute: Compute, *, is_mean: bool) -> None:
+        self._of_terms = of_terms
         self._compute = compute
         self._is_mean = is_mean
         self._count = 0
@@ -198,8 +192,11 @@ class _Sum:
         self._sum.add(values)
 
     def result(self, row: Row) -> Value:
-        total = self._compute(self._sum.terms())
-        return mean(total, self._count) if self._is_mean and self._count and total is not MISSING else total
+        terms = self._sum.terms()
+        total = self._of_terms(terms)
+        if total is MISSING:
+            return self._compute(terms, row)  # The terms are then values of wrong types.
+        return mean(total, self._count) if self._is_mean and self._count else total
 
 
 class _FoldAccumulator:

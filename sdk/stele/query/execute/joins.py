@@ -12,7 +12,7 @@ from stele.format.deprecation import moved
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Evaluate, Row, Rows, Run, Table
 from stele.query.values.model import Value, is_known, is_number
-from stele.query.values.number_texts import is_number_text
+from stele.query.values.number_texts import ANY_SHAPE, is_number_text, number_shape
 from stele.query.values.order import TAKING_TEXTS, TEXT, Key, as_typed, order_key, sort_key
 from stele.query.values.timestamps import Timestamp
 
@@ -24,29 +24,34 @@ _Kinds = tuple[int, ...] | None
 class _HashTable(NamedTuple):
     """The hash table of a join. `rows` groups the right-side rows by join key.
 
-    `by_kind` groups them by the key's types, or under None if the key raised an error. `take_texts` is true
-    if some key is a time or a declared decimal, which can equal a string.
+    `by_kind` groups them by the key's types, or under None if the key raised an error. `take_texts` has the
+    parts of the key in which some value is a time or a declared decimal, which can equal a string.
     """
 
     rows: dict[object, list[Row]]
     by_kind: dict[_Kinds, list[Row]]
-    take_texts: bool
+    take_texts: frozenset[int]
 
 
 class Bound(NamedTuple):
-    """A join condition `right <operator> left`. `name` labels the right expression in EXPLAIN."""
+    """A join condition `right <operator> left`. `name` labels the right expression in EXPLAIN.
+
+    `checks_texts`: numeric strings that sort differently as numbers are an error.
+    """
 
     operator: str
     left: Evaluate
     right: Evaluate
     name: str
+    checks_texts: bool = False
 
 
 class _SortedRows(NamedTuple):
     """The right rows of a range join, sorted by join key.
 
     `failed` has the rows whose key raised an error. `types` are the types of the keys. `has_times` is true if
-    some key is a time, or a time string that must be normalized to sort by instant.
+    some key is a time, or a time string that must be normalized to sort by instant. `shapes` are those
+    of the numeric strings.
     """
 
     keys: list[tuple[Any, ...]]
@@ -54,6 +59,7 @@ class _SortedRows(NamedTuple):
     failed: list[Row]
     types: set[type]
     has_times: bool
+    shapes: set[str]
 
 
 class Computed:
@@ -108,8 +114,8 @@ class Kept:
             return self._within(left, values)
         hashed = self._hashed(left)
         if hashed.take_texts or not TAKING_TEXTS.isdisjoint(map(type, values)):
-            values = [*map(as_typed, values)]
-            hashed = self._hashed(left, converts=True)
+            places = hashed.take_texts | _taking_texts(values)
+            values, hashed = _converted(values, places), self._hashed(left, places)
         keys = tuple(map(order_key, values))
         found, own = hashed.rows.get(keys, ()), _kinds(keys)
         if len(hashed.by_kind) == 1 and own in hashed.by_kind:
@@ -124,6 +130,10 @@ class Kept:
         are_scalars = all(type(each) in (str, bool, Timestamp) or is_number(each) for each in values)
         if not are_scalars or len(kinds) > 1 or (str in types and not TAKING_TEXTS.isdisjoint(types)):
             return self.all(left)
+        if self._bounds[0].checks_texts and copy.shapes:
+            shapes = copy.shapes.union(map(number_shape, filter(is_number_text, values)))
+            if any(map(is_number_text, values)) and (len(shapes) > 1 or ANY_SHAPE in shapes):
+                return self.all(left)
         (kind,) = kinds
         others: Iterable[Row] = ()
         if self._finds_other_types:
@@ -167,20 +177,21 @@ class Kept:
         entries.sort(key=itemgetter(0))
         keys, rows, values = ([each[part] for each in entries] for part in range(3))
         has_times = any(type(each) is str and sort_key(each)[1] != each for each in values)
-        found = run.built[place] = _SortedRows(keys, rows, failed, set(map(type, values)), has_times)
+        shapes = set(map(number_shape, filter(is_number_text, values)))
+        found = run.built[place] = _SortedRows(keys, rows, failed, set(map(type, values)), has_times, shapes)
         return found
 
-    def _hashed(self, left: Row, *, converts: bool = False) -> _HashTable:
+    def _hashed(self, left: Row, converts: frozenset[int] = frozenset()) -> _HashTable:
         """Build the hash table, once per run.
 
-        `converts`: strings are hashed as the times or numbers that they spell. The join checks each match
-        again.
+        In the parts `converts` of the key, strings are hashed as the times or numbers that they spell. The
+        join checks each match again.
         """
         run, place = left[0], (id(self), converts)
         found: _HashTable | None = run.built.get(place)
         if found is not None:
             return found
-        take_texts = False
+        take_texts: frozenset[int] = frozenset()
         hashed: dict[object, list[Row]] = {}
         by_kind: dict[_Kinds, list[Row]] = {}
         for each in self.all(left):
@@ -190,19 +201,22 @@ class Kept:
                 by_kind.setdefault(None, []).append(each)
                 continue
             if all(map(is_known, values)):
-                take_texts = take_texts or not TAKING_TEXTS.isdisjoint(map(type, values))
-                keys = tuple(map(order_key, map(as_typed, values) if converts else values))
+                if not TAKING_TEXTS.isdisjoint(map(type, values)):
+                    take_texts |= _taking_texts(values)
+                keys = tuple(map(order_key, _converted(values, converts) if converts else values))
                 hashed.setdefault(keys, []).append(each)
                 if self._finds_other_types:
                     by_kind.setdefault(_kinds(keys), []).append(each)
-                elif _kinds(keys) not in by_kind and any(map(_spells_number, values)):
-                    by_kind[_kinds(keys)] = [each]  # One is enough for the condition to warn.
         found = run.built[place] = _HashTable(hashed, by_kind, take_texts)
         return found
 
 
-def _spells_number(value: Value) -> bool:
-    return is_number(value) or is_number_text(value)
+def _taking_texts(values: Sequence[Value]) -> frozenset[int]:
+    return frozenset([place for place, each in enumerate(values) if type(each) in TAKING_TEXTS])
+
+
+def _converted(values: Sequence[Value], places: frozenset[int]) -> list[Value]:
+    return [as_typed(each) if place in places else each for place, each in enumerate(values)]
 
 
 def _kinds(keys: tuple[tuple[Any, ...], ...]) -> tuple[int, ...]:

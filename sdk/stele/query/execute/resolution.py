@@ -278,7 +278,7 @@ def index_step(binder: Binder, node: Index, key: Evaluate) -> Step:
         if type(value) is list and type(place) is int:
             return value[place] if 0 <= place < len(value) else MISSING
         if (
-            binder.dialect.refuses_ambiguity
+            binder.dialect.refuses_wrong_types
             and not names_field
             and type(value) in (dict, list)
             and is_known(place)
@@ -336,20 +336,38 @@ def each_field(value: Value, row: Row) -> Value:
 
 
 def field_read(node: Node, scope: Scope, row: Row) -> str:
-    """An error prefix like "document 'k', field a.b: " for the first field in `node`; "" if unknown."""
-    for each in () if scope.grouped is not None else own_references(node):
+    """An error prefix like "document 'k', field a.b: " for the documents that `node` reads; "" if unknown."""
+    keys = _keys_in(scope, row)
+    found: dict[int, str] = {}
+    references = [*own_references(node)]
+    for each in references:
         root, steps = (each.root, each.steps) if isinstance(each, Path) else (each, ())
         variable = scope.variable(root)
-        if variable is None:
-            variable = next(iter(scope.documents()[0]), None)
-            steps = (Field(root), *steps) if isinstance(root, Name) else ()
-        if variable is None or variable.key_slot is None or not steps:
-            continue
-        key = row[variable.key_slot] if variable.key_slot < len(row) else UNBOUND
-        names = [quoted(step.name.text) if isinstance(step, Field) else "…" for step in steps]
-        if type(key) is str:
-            return f"document {key!r}, field {'.'.join(names)}: "
-    return ""
+        if variable is None and isinstance(root, Name):
+            holders, has = scope.documents()[0], has_field(root, in_any_case=True)
+            having = [one for one in holders if one.slot < len(row) and has(row[one.slot])]
+            variable, steps = next(iter(having or holders), None), (Field(root), *steps)
+        if variable is not None and variable.slot in keys and steps:
+            names = [quoted(step.name.text) if isinstance(step, Field) else "…" for step in steps]
+            found.setdefault(variable.slot, f"document {keys[variable.slot]!r}, field {'.'.join(names)}")
+    if found:
+        return f"{' and '.join(found.values())}: "
+    return document_read(scope, row) if references else ""  # An element of an array, or a value of LET.
+
+
+def document_read(scope: Scope, row: Row) -> str:
+    """An error prefix like "document 'k': " for the first document of a row; "" if it has none."""
+    return next((f"document {key!r}: " for key in _keys_in(scope, row).values()), "")
+
+
+def _keys_in(scope: Scope, row: Row) -> dict[int, str]:
+    """The keys of a row's documents, by the slots of the documents."""
+    return {
+        each.slot: row[each.key_slot]
+        for level in (scope.levels if scope.grouped is None else ())
+        for each in level
+        if each.key_slot is not None and each.key_slot < len(row) and type(row[each.key_slot]) is str
+    }
 
 
 def converted(evaluate: Evaluate, convert: Callable[[Value], Value] | None) -> Evaluate:

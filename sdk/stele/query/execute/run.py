@@ -191,8 +191,8 @@ class Run:
         self.built: dict[object, Any] = {}
         """Cache of what is computed once per run, such as the hash table of a join."""
 
-        self.orders_number_texts = False
-        """Whether an index has provided the order of a field that holds numeric strings."""
+        self.doubts_order = False
+        """Whether an index has provided an order in which later rows may have wrong types."""
 
     def table(self, name: str) -> Value:
         """The value of a table used in an expression."""

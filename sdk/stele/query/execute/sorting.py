@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
-from itertools import chain, islice, pairwise
+from itertools import chain, groupby, islice
 from operator import gt, lt
 from typing import Any
 
 from stele.format.limits import INTEGER_MAX
 from stele.query.execute.run import Evaluate, Row, Rows, Values
-from stele.query.execute.type_warnings import TypeWarning
+from stele.query.execute.type_checks import Blame
 from stele.query.syntax.tree import Sort
 from stele.query.values.decimals import DeclaredDecimal, digits_of, is_numeric
 from stele.query.values.model import Value
-from stele.query.values.number_texts import MISORDERED, are_misordered, are_mixed
-from stele.query.values.order import NUMBER, TEXT, Key, order_key, sort_key
+from stele.query.values.number_texts import check_kinds, check_sorted_texts
+from stele.query.values.order import ABSENT, NUMBER, TEXT, Key, order_key, sort_key
+from stele.query.values.wrong_types import WrongValue
 
 Keyed = tuple[list[Any], Any]
 """An item to sort, as (its sort keys, the item)."""
@@ -32,11 +33,11 @@ _TWO_PASSES_OFFSET_MIN = 200_000
 
 @dataclass(frozen=True, slots=True)
 class SortKey:
-    """An expression of ORDER BY, with the order of its values."""
+    """An expression of ORDER BY, with the order of its values. With `blame`, that order is checked."""
 
     value: Evaluate
     key: Key = sort_key
-    type_warning: TypeWarning | None = None
+    blame: Blame | None = None
 
     def __call__(self, row: Row) -> Value:
         return self.value(row)
@@ -52,33 +53,33 @@ def sort(found: list[Keyed], order: Sequence[Sort]) -> None:
 
 
 def check_order(rows: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> None:
-    """Report numeric strings that sorted differently from their numbers, like "10" before "9"."""
-    for place, type_warning in enumerate(key.type_warning for key in keys):
-        if type_warning is None or not any(
-            own[place][0] == TEXT and is_numeric(own[place][1]) for own, _ in rows
+    """Refuse sorted rows with mixed types, or with numeric strings out of order, like "10" before "9"."""
+    for place, blame in enumerate(key.blame for key in keys):
+        if blame is None:
+            continue
+        kinds = {own[place][0] for own, _ in rows} - {ABSENT}
+        if len(kinds) < 2 and not (
+            TEXT in kinds and any(own[place][0] == TEXT and is_numeric(own[place][1]) for own, _ in rows)
         ):
             continue
-        for (before, _), (after, _) in pairwise(rows):
-            left, right = before[place][-1], after[place][-1]
-            if _ABSENT_KEY in (before[place], after[place]) or before[:place] != after[:place]:
-                continue
-            if are_misordered(left, right) if type(left) is type(right) is str else are_mixed(left, right):
-                type_warning(row, MISORDERED)
-                break
+        try:
+            for _, tied in groupby(rows, lambda each: each[0][:place]):  # noqa: B023
+                column = [own[place] for own, _ in tied]
+                check_kinds(column)
+                check_sorted_texts(column)
+        except WrongValue as error:
+            raise blame(error, row) from None
 
 
 def with_order_check(rows: Rows, keys: Sequence[SortKey], order: Sequence[Sort]) -> Rows:
-    """Wrap index-ordered rows to report numeric strings that sort as text, such as "10" before "9".
-
-    Only an explicit sort reports this, so the rows are sorted again if the index has such strings.
-    """
+    """Wrap index-ordered rows, to sort and check them all if the index has values that may fail the check."""
 
     def checked(row: Row) -> Iterable[Row]:
         rest = iter(rows(row))
         begun = chain([*islice(rest, 1)], rest)
-        return ordered(begun, lambda same: same, keys, order, None) if row[0].orders_number_texts else begun
+        return ordered(begun, lambda same: same, keys, order, None) if row[0].doubts_order else begun
 
-    return checked if any(key.type_warning for key in keys) else rows
+    return checked if any(key.blame for key in keys) else rows
 
 
 ROWS_MAX = 1 << 60
@@ -134,7 +135,7 @@ def _keyed_in_order(
             keyed += [by.key(by.value(each)) for by in sorts[1:]] if later else ()
             found.append((keyed, value(each)))
         else:
-            # The row is dropped, but its errors and warnings count.
+            # The row is dropped, but its errors count.
             for evaluate in later:
                 evaluate(each)
             value(each)
@@ -155,9 +156,9 @@ def _limits(rows: Sequence[Keyed], keys: Sequence[SortKey]) -> dict[type, Any]:
     """The cutoff beyond which a top-N sort can drop rows early, as {numeric type: comparable value}.
 
     The cutoff is the last kept row's first sort key. The result is empty if that is not a number, or if
-    dropping rows could hide a type warning about a later sort key.
+    dropping rows could hide a wrong type in a later sort key.
     """
-    if not rows or any(key.type_warning for key in keys[1:]):
+    if not rows or any(key.blame for key in keys[1:]):
         return {}
     last = rows[-1][0][0]
     if last[0] != NUMBER or abs(last[1]) > INTEGER_MAX:

@@ -1,4 +1,4 @@
-"""Strict mode: a missing field is an error, as is a wrong type (stele.query.values.wrong_types)."""
+"""Strict mode: a missing field, element or collection is an error."""
 
 from __future__ import annotations
 

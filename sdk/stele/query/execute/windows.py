@@ -12,10 +12,11 @@ from stele.query.bind.scope import Scope
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.frames import Frames, Partition, compile_frames, partition
 from stele.query.execute.run import Evaluate, Row, Rows
-from stele.query.execute.sorting import Keyed, check_order, sort
+from stele.query.execute.sorting import Keyed, SortKey, check_order, sort
 from stele.query.syntax.expressions import AGGREGATES
 from stele.query.syntax.tree import Window
 from stele.query.values.arithmetic import mean
+from stele.query.values.decimals import NUMBER_TYPES
 from stele.query.values.functions import EXTREMES
 from stele.query.values.model import MISSING, Value, is_known, is_number, plain, shown
 from stele.query.values.order import order_key
@@ -50,9 +51,9 @@ def windowed(node: Window, rows: Rows, scope: Scope, compiler: Compiler) -> tupl
     ]
     compute = function.compile(node, arguments, compile_frames(node, scope, compiler), compiler)
     members_of = [compiler.compile(each, scope) for each in node.partition]
-    keys = [compiler.sort_key(each.expression, scope) for each in node.order]
+    keys = [compiler.sort_key(each.expression, scope, rows) for each in node.order]
     if node.function in EXTREMES:
-        compute = _with_check(compute, node, arguments[0], scope, compiler)
+        compute = _with_check(compute, compiler.sort_key(node.arguments[0], scope, rows))
 
     def appended(row: Row) -> Iterator[Row]:
         found = list(rows(row))
@@ -73,21 +74,18 @@ def windowed(node: Window, rows: Rows, scope: Scope, compiler: Compiler) -> tupl
     return appended, replace(scope, width=scope.width + 1, windows={**scope.windows, node: scope.width})
 
 
-def _with_check(
-    compute: _Compute, node: Window, argument: Evaluate, scope: Scope, compiler: Compiler
-) -> _Compute:
-    """Wrap a windowed MIN or MAX to report misordered numeric strings in the partition."""
-    key = compiler.sort_key(node.arguments[0], scope)
+def _with_check(compute: _Compute, key: SortKey) -> _Compute:
+    """Wrap a windowed MIN or MAX to check the order of the values in the partition."""
 
     def checked(whole: Partition) -> Iterable[Value]:
-        values = [*filter(is_known, map(argument, whole.rows))]
-        if key.type_warning is not None and str in map(type, values):
+        values = [*filter(is_known, map(key, whole.rows))]
+        if not NUMBER_TYPES.issuperset(map(type, values)):
             check_order(
                 sorted([([key.key(each)], None) for each in values], key=itemgetter(0)), [key], whole.rows[0]
             )
         return compute(whole)
 
-    return checked
+    return compute if key.blame is None else checked
 
 
 def _row_number(whole: Partition) -> Iterable[Value]:

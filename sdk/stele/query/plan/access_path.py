@@ -32,13 +32,17 @@ Arms = Sequence[Sequence[Term]]
 
 
 class Ordered(NamedTuple):
-    """An ORDER BY field. `steps` is its path within a document, and `place` its position in the index."""
+    """An ORDER BY field. `steps` is its path within a document, and `place` its position in the index.
+
+    `is_checked`: values of several types in the field are an error.
+    """
 
     path: tuple[str, ...]
     descending: bool
     steps: Steps = ()
     place: int = 0
     key: Key = sort_key
+    is_checked: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,7 +102,8 @@ def order_of(terms: Terms, sorts: Sequence[Sort], scope: Scope, *, may_stop: boo
         field = terms.field(sort.expression, scope)
         if field is None or not field.is_exact or sort.nulls_first not in (None, sort.descending):
             return None
-        found.append(Ordered(field.names, sort.descending, field.steps, key=terms.sort_key))
+        is_checked = terms.may_misorder((sort.expression,), scope)
+        found.append(Ordered(field.names, sort.descending, field.steps, 0, terms.sort_key, is_checked))
         known += [terms.known(field)] if sort.is_implied else []
     return Order(tuple(found), may_stop, tuple(known)) if found else None
 

@@ -1,6 +1,6 @@
-"""Warn of a SELECT alias used where it is not visible, as in `SELECT a + 1 AS b FROM t WHERE b > 0`.
+"""Refuse a SELECT alias used where it is not visible, as in `SELECT a + 1 AS b FROM t WHERE b > 0`.
 
-There, `b` means a field. Without a schema, the data must be checked: warn if no document has that field.
+There, `b` means a field. Without a schema, the data must be checked: fail if no document has that field.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _ELEMENT = Name("an element", is_quoted=True, scoped=True, text="an element")
 
 
 class AliasCheck:
-    """Warns when a SELECT alias is used in a clause, such as WHERE, that reads it as a field name.
+    """Refuses a SELECT alias that is used in a clause, such as WHERE, that reads it as a field name.
 
     `plan` compiles the extra queries that check whether any document has such a field.
     """
@@ -42,13 +42,13 @@ class AliasCheck:
         self._plan = plan
 
     def checked(self, node: Select, others: object, rows: Rows, scope: Scope) -> Rows:
-        """Wrap `rows` to warn of SELECT aliases used in ON, LET, WHERE or the expressions `others`.
+        """Wrap `rows` to refuse SELECT aliases used in ON, LET, WHERE or the expressions `others`.
 
         A real field may share an alias's name. The tables are searched for it only if the first row lacks it.
         """
         dialect, holders = self._binder.dialect, with_fields(scope.levels[0])
         # In strict mode a missing field is an error already.
-        if not dialect.checks_aliases or dialect.refuses_missing:
+        if not dialect.refuses_wrong_types or dialect.refuses_missing:
             return rows
         names = [
             (name, has_field(name, in_any_case=True))
@@ -70,7 +70,7 @@ class AliasCheck:
         return checked_rows if names else rows
 
     def _check(self, name: Name, holders: Sequence[Variable], scope: Scope, row: Row) -> None:
-        """Warn if the FROM variables `holders` range over documents, but none has the field `name`."""
+        """Fail if the FROM variables `holders` range over documents, but none has the field `name`."""
         is_in, has_documents = has_field(name, in_any_case=True), False
         for holder in holders:
             try:
@@ -83,13 +83,12 @@ class AliasCheck:
                 has_documents = True
         if has_documents:
             alias = quoted(name.text)
-            warning = self._binder.failed(
+            raise self._binder.failed(
                 f"{alias} is the alias of a column, and here it means a field, which no document has: repeat "
                 f"the expression, or write LET … AS {alias} after FROM; for the field, write "
                 f"{fields_of(holders, name)}",
                 name,
             )
-            row[0].context.warn(str(warning))
 
 
 def _conditions(source: Source | Join | None) -> Iterator[Node | None]:

@@ -1,7 +1,7 @@
 """Find the ranges of an index that hold exactly the documents which meet a condition.
 
 Unlike in terms.py, the condition is not rechecked on the documents. So no ranges are returned if comparing
-index keys could give a different result than comparing documents, or could hide a warning or an error.
+index keys could give a different result than comparing documents, or could hide an error.
 """
 
 from __future__ import annotations
@@ -114,7 +114,7 @@ class IndexMatch:
         if (
             (columns and dialect.has_exact_values)
             or (optional and dialect.refuses_missing)
-            or (dialect.refuses_wrong_types and any(len(each.path) > 1 for each in optional))
+            or (dialect.refuses_ambiguity and any(len(each.path) > 1 for each in optional))
         ):
             return None
         return places
@@ -249,7 +249,7 @@ class IndexMatch:
         held, excess = _nearest_key_value(field, value, takes_texts=takes_texts)
         orders_texts = type(held) is str and operator not in ("=", "<>") and takes_texts
         if orders_texts and ("0" <= held < ":" or is_number_text(held)):
-            raise Inexact  # Time strings compare by instant, and numeric strings cause a warning.
+            raise Inexact  # Time strings compare by instant, and numeric strings may be misordered.
         return keys_for(operator, held, excess)
 
 

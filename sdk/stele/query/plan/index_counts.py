@@ -33,6 +33,7 @@ from stele.query.values.indexed import Contents, IndexField
 from stele.query.values.model import Value, is_known, is_number
 from stele.query.values.number_texts import is_number_text
 from stele.query.values.order import sort_text
+from stele.query.values.ranges import others
 from stele.rules.declaration import Field, field_at
 
 _UNDECLARED = Field("OBJECT")
@@ -86,7 +87,7 @@ class EntryMatch(IndexMatch):
             return None
         if field_at(self._declaration, named.names) is not None:
             return super().column(node)
-        if not named.is_exact or self._compiler.dialect.refuses_wrong_types:
+        if not named.is_exact or self._compiler.dialect.refuses_missing:
             return None
         self._has_quoted_names |= is_quoted(named.steps)
         return Column(named.names, _UNDECLARED, is_required=False)
@@ -121,14 +122,16 @@ class EntryMatch(IndexMatch):
         return keys_for(operator, value)
 
     def _field_like(self, place: int, operator: str, value: Value, row: Row) -> Field:
-        """The type of `value`. Raises Inexact if values of another type could match it, or warn."""
+        """The type of `value`. Raises Inexact if values of another type could match it, or fail."""
+        contents = self._contents(place, row)
+        if self._compiler.dialect.refuses_wrong_types and contents.within(others([value])):
+            raise Inexact
         if operator == "<>" or is_number_text(value):
             raise Inexact
         if type(value) is bool:
             return Field("BOOL")
         if type(value) is str and operator == "=" and not "+" <= value < ":":
             return Field("STRING")
-        contents = self._contents(place, row)
         if contents.has_ion_numbers or (is_number(value) and contents.has_number_texts):
             raise Inexact
         return Field("FLOAT" if is_number(value) else "STRING")

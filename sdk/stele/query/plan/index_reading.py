@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from heapq import heappop, heappush, merge
 from itertools import chain, groupby, islice
@@ -14,22 +14,23 @@ from stele.format import index_keys
 from stele.query.execute.run import Documents, Row, Run, Table
 from stele.query.plan.access_path import Access, Ordered
 from stele.query.plan.terms import KEY, Steps, is_quoted
-from stele.query.syntax.schema import path_of
 from stele.query.values import ranges
 from stele.query.values.indexed import ANYTHING, NUMBER_TEXTS, Contents, IndexField, TimeTexts
 from stele.query.values.key_ranges import KeyRange, KeyShapes
 from stele.query.values.model import MISSING, Value, as_time, is_known, is_number
 from stele.query.values.names import fold, in_other_case
-from stele.query.values.number_texts import COMPARED, is_number_text
-from stele.query.values.order import ABSENT, ARRAY, order_key, sort_key
+from stele.query.values.needles import Needle
+from stele.query.values.number_texts import ANY_SHAPE
+from stele.query.values.order import ABSENT, ARRAY, TEXT, order_key, sort_key
 from stele.query.values.ranges import Range, Span
 from stele.query.values.timestamps import Timestamp
 
 _Pair = tuple[str, Value]
 
 _PLAIN = Contents()
-_KEYS = Contents(TimeTexts(), has_digit_texts=True)
+_KEYS = Contents(TimeTexts(), has_digit_texts=True, kinds=1 << TEXT)
 _COLLECTIONS = Span((ARRAY,), (ABSENT,))
+_OF_KINDS = [ranges.like_type(each) for each in (False, 0, "", [], {})]
 _NO_NUMBER_TEXTS = [Span((), NUMBER_TEXTS.low), Span(NUMBER_TEXTS.high, ranges.ANY.high)]
 
 
@@ -91,21 +92,16 @@ class IndexedTable(Table):
     revisions: Callable[[RevisionWalk], Documents | None] | None = None
     """Reads a part of a history. Returns None if the whole history must be read."""
     keys: Keys | None = None
-    containing: Callable[[str], Documents] | None = None
+    containing: Callable[[Needle], Documents] | None = None
     """Scans the table, but may skip documents that do not contain a string."""
     expect: Callable[[int], None] | None = None
     """Announces how many documents will probably suffice."""
 
 
-def documents_of(
-    table: Table, access: Access, row: Row, watched: Container[str], *, in_any_order: bool = False
-) -> Documents:
-    """Read the documents of an access path.
-
-    Warns if a search for a number skips numeric strings in one of the `watched` fields.
-    """
+def documents_of(table: Table, access: Access, row: Row, *, in_any_order: bool = False) -> Documents:
+    """Read the documents of an access path."""
     if access.arms:
-        return distinct(chain.from_iterable(documents_of(table, arm, row, watched) for arm in access.arms))
+        return distinct(chain.from_iterable(documents_of(table, arm, row) for arm in access.arms))
     if access.index is None:
         return table.within(None, key_ranges(access, row), descending=False)
     if not isinstance(table, IndexedTable):
@@ -119,9 +115,6 @@ def documents_of(
 
     if table.indexes.is_watched(name):
         table.indexes.watch(name, _unread(access, row, fields, wanted))
-    for place, (path, field) in enumerate(zip(access.index.fields, fields, strict=True)):
-        if path in watched and field.meets_numbers and field.contents(False).has_number_texts:
-            _warn(row, path, place, wanted, read)
     if in_any_order and table.in_any_order is not None:
         return table.in_any_order(name, wanted)
     return _OrderedReader(access, fields, read).documents(wanted, row[0]) if access.order else read(wanted)
@@ -173,24 +166,6 @@ def _is_by_value(field: Ordered, fields: Sequence[IndexField]) -> bool:
     return fields[field.place].declared in ("number", "time") and not is_quoted(field.steps)
 
 
-def _warn(
-    row: Row, field: str, place: int, wanted: Sequence[Range], read: Callable[[Sequence[Range]], Documents]
-) -> None:
-    """Warn that an index search for a number skips numeric strings such as "12", if `field` has any.
-
-    A full scan gives the same warning. `place` is the field's position in the index, and `wanted` the ranges
-    searched. Reads one index entry per execution.
-    """
-    equal = next((each.equal[:place] for each in wanted if len(each.equal) >= place), None)
-    if equal is None or (_warn, field) in row[0].built:
-        return
-    row[0].built[_warn, field] = True
-    steps = tuple([(name, False) for name in path_of(field)])
-    for _, document in islice(read([Range(equal, NUMBER_TEXTS)]), 1):
-        if is_number_text(_at(document, steps)):
-            row[0].context.warn(f"field {field}: {COMPARED}")
-
-
 class _OrderedReader:
     """Yields an index's documents in ORDER BY order, re-sorting the values whose index order differs."""
 
@@ -208,7 +183,8 @@ class _OrderedReader:
         loose = [each for each in wanted if len(each.equal) < fixed]
         wanted = [each for each in wanted if len(each.equal) >= fixed]
         first, *later = [self._contents(each, wanted) for each in self._access.order]
-        run.orders_number_texts |= any(each.has_number_texts for each in (first, *later))
+        run.doubts_order |= bool(loose) or ANY_SHAPE in [each.number_shape for each in (first, *later)]
+        run.doubts_order |= any(self._is_mixed(each, wanted) for each in self._access.order)
         sorts_ties = any(map(_misplaces, later))
         if not (loose or sorts_ties or _misplaces(first)):
             return self._read(wanted)
@@ -248,6 +224,17 @@ class _OrderedReader:
                 return _PLAIN
         found = held.contents(True)
         return found if is_quoted(field.steps) else structs.replace(found, has_other_case=False)
+
+    def _is_mixed(self, field: Ordered, wanted: Sequence[Range]) -> bool:
+        """Whether the ranges may have values of several types in a field."""
+        if field.path == KEY or not field.is_checked:
+            return False
+        contents = self._fields[field.place].contents(False)
+        kinds = [each for each in _OF_KINDS if contents.within([each])]
+        if len(kinds) < 2:
+            return False
+        # Statistics also describe other ranges, and documents that have changed since.
+        return sum(any(islice(self._read(_part(wanted, field.place, [each])), 1)) for each in kinds) > 1
 
     def _strays(self, wanted: Sequence[Range], contents: Contents) -> Iterator[_Pair]:
         """Yield the documents that the index orders differently from ORDER BY.

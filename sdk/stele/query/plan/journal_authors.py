@@ -13,6 +13,7 @@ from stele.query.plan.terms import Condition, Terms
 from stele.query.syntax.tree import Collection, In, Literal_, Node, Operation, Parameter, chain
 from stele.query.values.model import as_time
 from stele.query.values.names import fold
+from stele.query.values.number_texts import is_number_text
 
 Column = tuple[str, ...]
 PRINCIPAL, CLAIMED_USER, CONTEXT_USER = ("principal",), ("claimed_user",), ("context", "user")
@@ -33,6 +34,8 @@ class _Comparison(NamedTuple):
         value = self.value(row)
         if self.column in _INTEGERS:
             return type(value) is int
+        if self.column == CONTEXT_USER and is_number_text(value):
+            return False  # A context may have that number.
         return type(value) is str and (self.column not in _AUTHORS or type(as_time(value)) is str)
 
 
@@ -41,7 +44,7 @@ def authors_of(
 ) -> Callable[[Row], Authors | None]:
     """Compile a function that returns the authors to whom conditions restrict `changes()`.
 
-    It returns None if there is no such restriction, or if a skipped change could cause a warning or an error.
+    It returns None if there is no such restriction, or if a skipped change could cause an error.
     """
     found = [_comparisons(terms, node, scope) for node, scope in conditions]
     wanted = next((each for each in found if all(one.column in _AUTHORS for one in each)), [])

@@ -72,7 +72,7 @@ def with_key_term(terms: Sequence[Term], declaration: Declaration | None) -> lis
 def _stored_values(field: Field, term: Term, row: Row) -> list[str | int]:
     """The stored forms of the values that `term` allows in a primary key field.
 
-    Raises EvaluationFailed for a value of another type: the query then falls back to a scan, which warns.
+    Raises EvaluationFailed for a value of another type: the query then scans, and refuses it.
     """
     matches = term.values and term.values(row, _HELD.get(field.type, _PLAIN))
     if not matches or matches.spans:

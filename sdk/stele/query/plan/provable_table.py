@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import chain, groupby
@@ -16,13 +16,13 @@ from stele.query.plan.index_entries import declared_in, entries_in, in_tree
 from stele.query.plan.index_reading import distinct, documents_of, place_in_order, ranges_of
 from stele.query.syntax.schema import Index, path_of
 from stele.query.values import ranges
-from stele.query.values.indexed import Contents, Declared, IndexField, TimeTexts
+from stele.query.values.indexed import ALL_KINDS, Contents, Declared, IndexField, TimeTexts
 from stele.query.values.model import Value
 from stele.query.values.order import TEXT
 from stele.rules.declaration import Declaration, field_at
 from stele.rules.index_layout import layout_of
 
-_ANY_TEXTS = Contents(TimeTexts(), has_digit_texts=True, has_number_texts=True)
+_ANY_TEXTS = Contents(TimeTexts(), has_digit_texts=True, has_number_texts=True, kinds=ALL_KINDS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,20 +63,17 @@ class ProvableTable(Table):
         self._declaration = declaration
         self._entries = entries
 
-    def accessed(
-        self, access: Access, row: Row, first: FirstRows | None, watched: Container[str]
-    ) -> Documents:
+    def accessed(self, access: Access, row: Row, first: FirstRows | None) -> Documents:
         """Read the documents of an access path through the provable indexes.
 
-        `first` gives exact ranges and a row limit, if the query needs only the first rows. `watched` names
-        the fields for which to warn of numbers stored as strings.
+        `first` gives exact ranges and a row limit, if the query needs only the first rows.
         """
         arms = access.arms or (access,)
         index = arms[0].index
         if any(each.index != index for each in arms):
-            return distinct(chain.from_iterable(self.accessed(each, row, None, watched) for each in arms))
+            return distinct(chain.from_iterable(self.accessed(each, row, None) for each in arms))
         if index is None:
-            return documents_of(self, access, row, watched)
+            return documents_of(self, access, row)
         declared = declared_in(layout_of(index.fields, self._declaration))
         fields = [self._field(index, place, each) for place, each in enumerate(declared)]
         wanted = [each for arm in arms for each in ranges_of(arm, row, fields)]
@@ -94,7 +91,8 @@ class ProvableTable(Table):
         return self._entries(read if first is None else replace(read, limit=first.limit))
 
     def _field(self, index: Index, place: int, declared: Declared) -> IndexField:
-        contents = _ANY_TEXTS if self._is_text(index, place) else Contents()
+        # A declared field has one kind of values, but a condition does not need to know which.
+        contents = _ANY_TEXTS if self._is_text(index, place) else Contents(kinds=ALL_KINDS)
         return IndexField(declared, lambda _: contents)
 
     def _is_text(self, index: Index, place: int) -> bool:

@@ -8,14 +8,14 @@ from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Row
 from stele.query.plan.terms import Condition, Terms
 from stele.query.syntax.tree import Literal_, Operation, Parameter
-from stele.query.values.number_texts import is_number_text
+from stele.query.values.needles import Needle
 from stele.rules.declaration import Declaration, field_at
 
 
 def required_text(
     terms: Terms, first: Condition, declaration: Declaration
-) -> Callable[[Row], str | None] | None:
-    """The string in `field = value`, if a document without it can neither warn nor fail.
+) -> Callable[[Row], Needle | None] | None:
+    """The string in `field = value`, if a document without it cannot fail.
 
     `first` must be the first condition of WHERE, so that no other is evaluated for such a document.
     """
@@ -32,12 +32,11 @@ def required_text(
     if not is_constant or (operand := terms.operand(node.operands[1], scope)) is None:
         return None
 
-    def text(row: Row) -> str | None:
+    def text(row: Row) -> Needle | None:
         try:
             value = operand[0](row)
         except EvaluationFailed:  # The filter raises it again.
             return None
-        # A numeric string warns at a number.
-        return value if type(value) is str and (declared or not is_number_text(value)) else None
+        return Needle(value, None if declared else field.names[-1]) if type(value) is str else None
 
     return text

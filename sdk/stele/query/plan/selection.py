@@ -249,7 +249,7 @@ class QueryPlanner:
         rows = self._aliases.checked(node, found if is_grouped else (sort_keys, windows), rows, inner)
         if is_grouped:
             if is_ordered and extreme:
-                rows = self._first_known(rows, node, scope, inner, extreme[0])
+                rows = self._first_known(rows, inner, extreme[0])
             is_ordered = False
             before = rows, inner
             rows, inner = self._grouped(node, *before, found, place)
@@ -272,9 +272,11 @@ class QueryPlanner:
         if node.exclude:
             value = excluding(self.compiler, node.exclude, value, inner)
         bounds = self._bounds(node, scope)
-        sorts = [self.compiler.sort_key(each.expression, inner) for each in order]
+        sorts = [self.compiler.sort_key(each.expression, inner, rows) for each in order]
         if sorts and not is_ordered:
             self.steps.sort(node.order, keeps_all=node.limit is None or node.distinct)
+        elif sorts:
+            rows = with_order_check(rows, sorts, order)
         if sorts_first and bounds:
             rows = rows if is_ordered else paged(rows, lambda row: row, sorts, order, bounds)
             return Query(_valued(_completed(_between(rows, bounds), scope.width), value), is_ordered=True)
@@ -282,8 +284,6 @@ class QueryPlanner:
             values = paged(rows, value, sorts, order, bounds)
         elif sorts and not is_ordered:
             values = _ordered(rows, value, sorts, order, None if node.distinct else bounds)
-        elif self.dialect.refuses_wrong_types:
-            values = _valued(with_order_check(rows, sorts, order), value)
         else:
             values = _valued(rows, value)
         if node.distinct:
@@ -294,7 +294,7 @@ class QueryPlanner:
         """Whether computing the columns can wait until after ORDER BY and LIMIT."""
         if not order or node.limit is None or node.distinct or node.having is not None:
             return False
-        checks_rows = self.dialect.refuses_wrong_types or self.binder.mistakes.suspects
+        checks_rows = self.dialect.refuses_missing or self.binder.mistakes.suspects
         return not checks_rows and only_copies(node.columns)
 
     def _place(self, source: Source | Join, scope: Scope) -> Place | None:
@@ -353,7 +353,7 @@ class QueryPlanner:
         is_number = isinstance(node.offset, Literal_) and type(node.offset.value) is int
         is_given = is_number or isinstance(node.offset, Parameter)
         if offset is not None and self.compiler.strict is None and not is_given:
-            offset = _or_zero(offset)
+            offset = _or_zero(offset, is_checked=self.dialect.refuses_wrong_types)
 
         def count(value: Value, clause: str, at: Node | None) -> int:
             value = as_whole(value)
@@ -370,26 +370,17 @@ class QueryPlanner:
 
     # GROUP BY and aggregates.
 
-    def _first_known(self, rows: Rows, node: Select, scope: Scope, inner: Scope, extreme: Sort) -> Rows:
+    def _first_known(self, rows: Rows, scope: Scope, extreme: Sort) -> Rows:
         """Reduce sorted `rows` to the first with a non-null value, which answers MIN or MAX.
 
-        Statements that write also read the last non-null value, to detect mixed types. Where types are
-        checked and the index holds numeric strings, all rows are read.
+        All rows are read if the later ones may have wrong types.
         """
-        value = self.compiler.compile(extreme.expression, inner)
-        ends, is_checked = [rows], self.dialect.refuses_wrong_types
-        if self.dialect.refuses_mixed_types and node.source is not None:
-            order = (replace(extreme, descending=not extreme.descending),)
-            with self.steps.left_out():
-                found, _ = self.sources.ordered_source(
-                    node.source, scope.nested(), terms_of(node.where), order, may_stop=True
-                )
-            where = None if node.where is None else self.compiler.condition(node.where, inner)
-            ends.append(found.rows if where is None else _filtered(found.rows, where))
+        key = self.compiler.sort_key(extreme.expression, scope)
 
         def first(row: Row) -> Iterator[Row]:
-            found = [each for end in ends for each in islice((r for r in end(row) if is_known(value(r))), 1)]
-            yield from rows(row) if is_checked and row[0].orders_number_texts else found
+            known = (each for each in rows(row) if is_known(key(each)))
+            yield from islice(known, 1)
+            yield from known if key.blame and row[0].doubts_order else ()
 
         return first
 
@@ -410,11 +401,7 @@ class QueryPlanner:
         variables = [Variable(name, slot, has_fields=False) for slot, name in enumerate(names, base)]
         wanted = _once_each(calls, scope)
         arguments = [
-            None
-            if call.argument is None
-            else self.compiler.aggregated(
-                call.function, self._argument(call, call.argument, scope), call.argument, scope
-            )
+            None if call.argument is None else self._argument(call, call.argument, scope)
             for call in wanted.values()
         ]
         width = base + len(keys) + len(wanted)
@@ -423,11 +410,14 @@ class QueryPlanner:
             variables.append(Variable(node.group_name.text, width, has_fields=False))
         after = scope.after_group(variables, width + (node.group_name is not None), [*enumerate(keys, base)])
         slots: dict[Node, int] = {call: slot for slot, call in enumerate(wanted, base + len(keys))}
-        computing = [self.compiler.aggregating(call, scope) for call in wanted.values()]
+        computing = [
+            self.compiler.aggregating(call, argument, scope, rows)
+            for call, argument in zip(wanted.values(), arguments, strict=True)
+        ]
         aggregates = [
             Aggregation(*aggregated_in_key_order(compute, argument, place))
             if place and argument and depends_on_order([call])
-            else Aggregation(compute, argument, accumulator_of(self.binder, call, scope, compute))
+            else Aggregation(compute, argument, accumulator_of(self.binder, call, compute))
             for call, compute, argument in zip(wanted.values(), computing, arguments, strict=True)
         ]
         grouping = Grouping(
@@ -440,9 +430,12 @@ class QueryPlanner:
     def _argument(self, aggregate: Aggregate, node: Node, scope: Scope) -> Evaluate:
         """Compile an aggregate's argument. For SUM and AVG, only the total is rounded."""
         is_term = aggregate.function in ("SUM", "AVG") and overloads.is_arithmetic(node)
-        return self.compiler.unwrapped(
+        found = self.compiler.unwrapped(
             self.compiler.compile(node, scope, Role.TERM if is_term else Role.COLUMN)
         )
+        if aggregate.function in ("SUM", "AVG"):  # Only a sum that has failed is checked.
+            return found
+        return self.compiler.aggregated(aggregate.function, found, node, scope)
 
     def _named_by_column(self, key: GroupKey, columns: Sequence[Column], scope: Scope) -> GroupKey:
         """Replace a GROUP BY key that is a SELECT alias with the aliased expression, if necessary.
@@ -475,7 +468,7 @@ class QueryPlanner:
         if not node.is_bag:
             right = self._renamed(right, node)
         names_of_columns = result_names(node) or ()
-        compared = names_of_columns if self.dialect.refuses_mixed_types and node.operator != "union" else ()
+        compared = names_of_columns if self.dialect.refuses_wrong_types and node.operator != "union" else ()
         row_type, key = node.inferred.items or ANY, self._row_key(node)
         convert = coercion(row_type) if self.dialect.stores_as_texts else None
 
@@ -647,8 +640,10 @@ def _ordered(
     return lambda row: ordered(rows(row), value, keys, order, None if bounds is None else bounds(row)[1])
 
 
-def _or_zero(offset: Evaluate) -> Evaluate:
-    """Wrap a computed OFFSET so that an invalid value counts as 0, for permissive mode."""
+def _or_zero(offset: Evaluate, *, is_checked: bool) -> Evaluate:
+    """Wrap a computed OFFSET so that null counts as 0. Unless it `is_checked`, any invalid value does."""
+    if is_checked:
+        return lambda row: found if is_known(found := offset(row)) else 0
     return lambda row: found if type(found := offset(row)) is int and found > 0 else 0
 
 

@@ -17,7 +17,8 @@ from stele.query.errors import EvaluationFailed
 from stele.query.execute import joins
 from stele.query.execute.compiler import Compiler, of_parts
 from stele.query.execute.resolution import Ranged
-from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table, Values
+from stele.query.execute.run import Documents, Evaluate, Holds, Row, Rows, Table, Values
+from stele.query.execute.type_checks import may_misorder
 from stele.query.plan.access_path import Access, Order, choose, order_of, wanted_index
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
@@ -42,7 +43,7 @@ from stele.query.plan.revision_order import FirstRevisions, leading_sort, uses_o
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
 from stele.query.plan.used_fields import used_by
-from stele.query.syntax.schema import Index, path_of
+from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
     Aggregate,
     Join,
@@ -59,9 +60,10 @@ from stele.query.syntax.tree import (
     terms_of,
 )
 from stele.query.values.model import MISSING, Bag, Value
+from stele.query.values.needles import Needle
 from stele.query.values.order import MIRRORED
 from stele.query.values.projection import WHOLE, Paths, Projection
-from stele.rules.declaration import Declaration, field_at
+from stele.rules.declaration import Declaration
 
 Element = tuple[Value, Value, Value]
 """An element, its position, and its document key."""
@@ -124,7 +126,7 @@ class _Shortcuts(NamedTuple):
     """Ways to read fewer documents than the access path has: by `by_key`, by `text`, or up to `limit`."""
 
     by_key: KeyReading | None
-    text: Callable[[Row], str | None] | None
+    text: Callable[[Row], Needle | None] | None
     limit: Callable[[Row], int | None] | None
 
     def documents(self, table: Table, row: Row, *, may_filter: bool) -> Documents | None:
@@ -184,7 +186,7 @@ class SourcePlanner:
         still evaluate them. Rows are sorted if an index allows it. `is_fixed`: the first source stays the
         outer one.
         """
-        node = self.keyed(node, scope) if self.dialect.refuses_mixed_types else node
+        node = self.keyed(node, scope) if self.dialect.refuses_wrong_types else node
         chain = chain_of(node)
         if is_fixed or chain is None or not (chain.leader is not None or _are_tables(chain.sources, scope)):
             if isinstance(node, Join) and reads_working_table(node):
@@ -210,12 +212,11 @@ class SourcePlanner:
         found = self._counted(self._plan_source(joined, scope, inner, wishes), joined)
         if not on:
             return found, inner
-        # In a write, an error in ON is ignored for rows that WHERE excludes.
-        parts = [
-            self.compiler.condition(*each)
-            for each in (wishes.where if self.dialect.refuses_mixed_types else on)
-        ]
-        is_met = of_parts(parts)
+        is_met = of_parts([self.compiler.condition(*each) for each in on])
+        if where and self.dialect.refuses_wrong_types:
+            is_met = _unless_excluded(
+                is_met, of_parts([self.compiler.condition(each, inner) for each in where])
+            )
         return found._replace(rows=lambda row: filter(is_met, found.rows(row))), inner
 
     def _from_working_table(self, node: Source | Join, scope: Scope) -> Source | Join:
@@ -415,7 +416,7 @@ class SourcePlanner:
         scope: Scope,
         wishes: Wishes,
     ) -> KeyReading | None:
-        """Plan how the table's key narrows its scan, unless a skipped document could warn of its types."""
+        """Plan how the table's key narrows its scan, unless a skipped document could have a wrong type."""
         past, declaration = self._past_tables.get(table), self.binder.declarations.get(table)
         is_plain = past is None or (past.moments and not past.is_history and not past.is_committed)
         if access.index or access.arms or not is_plain or self.dialect.has_exact_values:
@@ -435,10 +436,12 @@ class SourcePlanner:
             access, declaration, terms, found, sorts, scope, sorts_times=self.dialect.converts_texts
         )
 
-    def _required_text(self, table: str, terms: Terms, wishes: Wishes) -> Callable[[Row], str | None] | None:
-        # LET would be evaluated for the skipped documents, and wrong types would fail.
+    def _required_text(
+        self, table: str, terms: Terms, wishes: Wishes
+    ) -> Callable[[Row], Needle | None] | None:
+        # LET would be evaluated for the skipped documents, and missing fields would fail.
         is_first = isinstance(wishes.first, tuple) and not wishes.first[0] and bool(wishes.where)
-        if not is_first or self.dialect.refuses_wrong_types or table in self._past_tables:
+        if not is_first or self.dialect.refuses_missing or table in self._past_tables:
             return None
         return required_text(terms, wishes.where[0], self.binder.declarations.get(table, Declaration()))
 
@@ -465,8 +468,8 @@ class SourcePlanner:
     ) -> FirstRevisions | None:
         """Plan a read of a history that ends at LIMIT, if the query's order allows it."""
         limit = wishes.needs.limit
-        # Any revision may have a wrong type, or show that a field is not misspelt.
-        if limit is None or self.dialect.refuses_wrong_types or self.binder.mistakes.suspects:
+        # Any revision may lack a field, or show that a field is not misspelt.
+        if limit is None or self.dialect.refuses_missing or self.binder.mistakes.suspects:
             return None
         terms = Terms(self.compiler, own[0].slot, None if node.key is None else own[-1])
         leading = leading_sort(terms, wishes.order, scope, is_qldb=self.dialect.has_exact_values)
@@ -488,7 +491,7 @@ class SourcePlanner:
         found, alternatives = terms.of(wishes.where), terms.alternatives(wishes.where)
         descending = is_descending(order_of(terms, wishes.order, inner, may_stop=wishes.may_stop))
         used = self.used_fields.get(table, WHOLE)
-        authors = authors_of(terms, wishes.where, is_strict=self.binder.dialect.refuses_wrong_types)
+        authors = authors_of(terms, wishes.where, is_strict=self.dialect.refuses_missing)
         self.steps.add(f"WALK {table} BACKWARDS" if descending else f"WALK {table}")
 
         def rows(row: Row) -> Iterable[Row]:
@@ -548,12 +551,6 @@ class SourcePlanner:
         if reads_all:
             self._readings[table] = self._readings.get(table, 0) + 1 + is_repeated
         readings = self._readings
-        # The binder has checked the comparisons of declared fields.
-        declaration = self.binder.declarations.get(table, Declaration())
-        indexed = [field for each in (access, *access.arms) if each.index for field in each.index.fields]
-        warns = self.dialect.stores_as_texts and not self.dialect.refuses_wrong_types
-        watched = {each for each in indexed if warns and field_at(declaration, path_of(each)) is None}
-
         of_value = _binding(node, lambda row: _ranged(row[0].tables[table]))
 
         def documents(row: Row) -> Iterable[Row]:
@@ -568,9 +565,9 @@ class SourcePlanner:
             elif reads_all:
                 pairs = found.documents(keep=keeps)
             elif isinstance(found, ProvableTable):
-                pairs = found.accessed(access, row, first(row), watched)
+                pairs = found.accessed(access, row, first(row))
             else:
-                pairs = documents_of(found, access, row, watched, in_any_order=not access.is_ordered)
+                pairs = documents_of(found, access, row, in_any_order=not access.is_ordered)
             return _with_documents(node, row, pairs)
 
         return documents
@@ -635,7 +632,7 @@ class SourcePlanner:
         """
         possible = [self._sides(each, low, left.width, both.width) for each in where]
         sides = [each for each in possible if each is not None]
-        kept = partial(joins.Kept, finds_other_types=self.dialect.refuses_mixed_types)
+        kept = partial(joins.Kept, finds_other_types=self.dialect.refuses_wrong_types)
         if not rights.slots:
             bounds = [] if sides else self._bounds_of(where, low, left.width, both.width)
             if sides or bounds:
@@ -687,7 +684,8 @@ class SourcePlanner:
                 found = self._compared(left, right, scope, (low, width, end))
                 if found is not None:
                     bounded = right
-                    bounds.append(joins.Bound(operator, *found, name_of(right) or "…"))
+                    checks_texts = may_misorder(self.binder, (left, right), scope)
+                    bounds.append(joins.Bound(operator, *found, name_of(right) or "…", checks_texts))
         return bounds
 
     def _compared(
@@ -782,8 +780,22 @@ def _with_documents(node: Source, row: Row, pairs: Documents) -> Iterable[Row]:
     if node.place is not None:
         return _binding(node, lambda row: ((each, MISSING, key) for key, each in pairs))(row)
     if node.key is not None:
-        return (row + (each, key) for key, each in pairs)  # noqa: RUF005
+        return map(add, repeat(row), map(itemgetter(1, 0), pairs))
     return map(add, repeat(row), zip(map(itemgetter(1), pairs), strict=True))
+
+
+def _unless_excluded(on: Holds, where: Holds) -> Holds:
+    """Wrap the conditions of ON to ignore their errors in rows that WHERE excludes."""
+
+    def is_met(row: Row) -> bool:
+        try:
+            return on(row)
+        except EvaluationFailed:
+            if where(row):
+                raise
+            return False
+
+    return is_met
 
 
 def _only(rows: Rows, conditions: Sequence[Evaluate]) -> Rows:

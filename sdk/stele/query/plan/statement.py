@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Protocol
 
 from msgspec import structs
@@ -22,6 +23,7 @@ from stele.query.plan.past import Past, Snapshot, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import CreateTable, DropTable, Index, SchemaChange
+from stele.query.syntax.tokens import is_permissive
 from stele.query.syntax.tree import (
     Define,
     Delete,
@@ -161,6 +163,7 @@ def plan(
     *,
     dropped: Iterable[str] = (),
     strict: bool = False,
+    permissive: bool = False,
     declarations: Mapping[str, Declaration | None] | None = None,
     is_draft: bool = False,
     uses_v1_rules: bool = False,
@@ -168,8 +171,8 @@ def plan(
     """Compile a statement. Raises QueryInvalid.
 
     The statement may read only `tables`, and change only `writable` (default: all). `dropped` tables can be
-    read as of the past. `literals` defines how literals are read (default: as JSON). With `strict`, a wrong
-    type or a missing field is an error. `uses_v1_rules` is as in Dialect.
+    read as of the past. `literals` defines how literals are read (default: as JSON). With `strict`, a missing
+    field is an error. `permissive` has the effect of the hint in the text. `uses_v1_rules` is as in Dialect.
 
     `indexes` and `declarations` (schemas) are keyed by table name. Historical schemas use the names that
     `past_sources` returns. Set `is_draft` if the schemas are not known yet; such a plan cannot run.
@@ -178,13 +181,14 @@ def plan(
     scope = Scope(tuple(tables))
     statement = tree.statement if isinstance(tree, Explain) else tree
     writes = isinstance(statement, (Insert, Update, Delete))
-    dialect = Dialect.of(literals, strict=strict, writes=writes, uses_v1_rules=uses_v1_rules)
+    rules = partial(Dialect.of, literals, strict=strict, permissive=permissive or is_permissive(text))
+    dialect = rules(writes=writes, uses_v1_rules=uses_v1_rules)
     declared = _declared(statement, scope, past_tables, declarations or {})
     binder = Binder(
         text, dialect, frozenset(writable or ()).difference(scope.tables), declared, is_draft=is_draft
     )
     steps = Steps()
-    reader = Binder(text, Dialect.of(literals, strict=strict), binder.unreadable)
+    reader = Binder(text, rules(), binder.unreadable)
     past = _past(past_tables, reader, steps, scope, dropped)
     binder.collection_tables |= reader.collection_tables
     bound = bind(statement, binder, Scope((*scope.tables, *past)), past_tables)
@@ -216,7 +220,7 @@ def past_sources(
 
     Maps each item's internal name to a function that returns the table and time to read. Raises QueryInvalid.
     """
-    reader = Binder(text, Dialect.of(literals))
+    reader = Binder(text, Dialect.of(literals, permissive=is_permissive(text)))
     return _past(parse(text, literals).past_tables, reader, Steps(), Scope(tuple(tables)), dropped)
 
 

@@ -10,10 +10,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
+from stele.query.bind.inference import type_of
 from stele.query.bind.scope import Scope, Variable, holders, key_slot
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.run import UNBOUND, Evaluate, Row
+from stele.query.execute.type_checks import may_misorder
 from stele.query.syntax.tree import (
     Field,
     In,
@@ -28,12 +30,13 @@ from stele.query.syntax.tree import (
     chain,
 )
 from stele.query.values import like, ranges, types
-from stele.query.values.decimals import DeclaredDecimal, as_number
+from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number
 from stele.query.values.indexed import NUMBER_TEXTS, IndexField, Matches
-from stele.query.values.model import Value, as_time, is_known, plain
+from stele.query.values.model import Missing, Value, as_time, is_known, plain
 from stele.query.values.number_texts import is_number_text
 from stele.query.values.order import MIRRORED, TAKING_TEXTS
 from stele.query.values.ranges import Span
+from stele.query.values.static_types import NUMBERS, TIMES
 from stele.query.values.timestamps import Timestamp
 
 KEY: tuple[str, ...] = ()
@@ -71,7 +74,7 @@ class Term(NamedTuple):
     `values` computes the lookup values of an equality, and `spans` the intervals of a range condition.
     `slots` are the row positions of the previously joined values that these functions read.
 
-    A write with `WHERE a = 5` must fail if some `a` is a string, so it also reads the index intervals of
+    A statement with `WHERE a = 5` must fail if some `a` is a string, so it also reads the index intervals of
     incomparable types. `others` computes these intervals for an equality; `spans` includes them for a range.
     """
 
@@ -84,6 +87,15 @@ class Term(NamedTuple):
     is_single: bool = False
     """Whether the condition fixes the field to one value. An index may hold that value in several forms."""
 
+
+_UNKNOWN = frozenset((type(None), Missing))
+_FITTING: dict[str, frozenset[type]] = {
+    **dict.fromkeys(NUMBERS, _UNKNOWN | NUMBER_TYPES),
+    **dict.fromkeys(TIMES, _UNKNOWN | {Timestamp}),
+    "STRING": _UNKNOWN | {str},
+    "BOOL": _UNKNOWN | {bool},
+}
+"""By declared type, the types with which every value of a field can be compared."""
 
 ALTERNATIVES_MAX = 50
 """Maximum sides of an OR for which indexes are considered."""
@@ -110,7 +122,7 @@ class Terms:
         self._compiler = compiler
         self._own = own
         self._dialect = compiler.dialect
-        self._finds_others = compiler.dialect.refuses_mixed_types
+        self._finds_others = compiler.dialect.refuses_wrong_types
         self._key = key
         self.sort_key = compiler.dialect.sort_key
         self._of_revisions = of_revisions
@@ -120,9 +132,9 @@ class Terms:
         return [self._of_tested_type(each, conditions) for each in terms] if terms else terms
 
     def _of_tested_type(self, term: Term, conditions: Sequence[Condition]) -> Term:
-        """Narrow an index lookup in a write to the type that an IS condition requires.
+        """Narrow an index lookup to the type that an IS condition requires.
 
-        A write with `a = 5` also reads the entries where `a` is not a number, in order to raise a type error.
+        A statement with `a = 5` also reads the entries where `a` is not a number, to raise a type error.
         With `a IS INT AND a = 5`, no such error is possible.
         """
         for node, scope in conditions if self._finds_others else ():
@@ -155,6 +167,18 @@ class Terms:
             case ("data", _, *_):
                 return found._replace(names=found.names[1:])
         return None
+
+    def may_misorder(self, operands: Sequence[Node], scope: Scope) -> bool:
+        return may_misorder(self._compiler.binder, operands, scope)
+
+    def _others(self, node: Node) -> Callable[[IndexField, list[Value]], list[Span]]:
+        """Compile the index intervals in which the field `node` may not be comparable with some values."""
+        if not self._finds_others:
+            return lambda held, values: []
+        given = type_of(node)
+        is_declared = given.is_declared and not (isinstance(node, Name) and node.outer)
+        fitting = _FITTING.get(given.kind, _UNKNOWN) if is_declared else _UNKNOWN
+        return lambda held, values: [] if fitting.issuperset(map(type, values)) else held.others(values)
 
     def known(self, field: FieldPath) -> Term:
         """The term for `field IS NOT NULL`, which also excludes missing fields."""
@@ -217,10 +241,11 @@ class Terms:
         evaluate, slots = operand
         text = f"{self._name(field)}{operator}?"
         if operator == "=":
-            yield self._equality(field, text, slots, lambda row: [evaluate(row)], is_single=True)
+            yield self._equality(left, field, text, slots, lambda row: [evaluate(row)], is_single=True)
             return
         if not self._dialect.searches_ranges:
             return
+        others, checks_texts = self._others(left), self.may_misorder((left, right), scope)
 
         def spans(row: Row, held: IndexField) -> list[Span]:
             value = held.taken(evaluate(row))
@@ -231,9 +256,8 @@ class Terms:
                 return found
             if isinstance(value, (list, dict)):
                 return [ranges.KNOWN]
-            # A write also fails on numeric strings that sort differently as numbers.
-            may_fail = is_number_text(value) and held.contents(False).has_number_texts
-            return [*found, *held.others([value]), *[NUMBER_TEXTS] * may_fail]
+            may_fail = checks_texts and is_number_text(value) and held.contents(False).may_misorder(value)
+            return [*found, *others(held, [value]), *[NUMBER_TEXTS] * may_fail]
 
         yield _range(field, text, slots, spans)
 
@@ -245,14 +269,15 @@ class Terms:
 
             def values(row: Row) -> list[Value]:
                 found = evaluate(row)
-                if self._finds_others and not isinstance(found, list):
+                if self._finds_others and is_known(found) and not isinstance(found, list):
                     raise EvaluationFailed("IN needs a collection")
                 return found if isinstance(found, list) else []
 
-            yield self._equality(field, f"{self._name(field)} IN ?", slots, values)
+            yield self._equality(node.operand, field, f"{self._name(field)} IN ?", slots, values)
 
     def _equality(
         self,
+        node: Node,
         field: FieldPath,
         text: str,
         slots: frozenset[int],
@@ -282,7 +307,8 @@ class Terms:
         found = Term(field.names, text, slots, values, is_single=is_single and not elsewhere)
         if is_key or not self._finds_others:
             return found
-        return found._replace(others=lambda row, held: held.others([*map(held.taken, candidates(row))]))
+        others = self._others(node)
+        return found._replace(others=lambda row, held: others(held, [*map(held.taken, candidates(row))]))
 
     def _like(self, node: Like, scope: Scope) -> Iterator[Term]:
         field = self.field(node.operand, scope)

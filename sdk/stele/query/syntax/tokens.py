@@ -40,6 +40,8 @@ _TOKEN = re.compile(
     |(?!/\*)(?P<operator><<|>>|<>|!=|<=|>=|\|\||[-+*/%=<>(){}\[\].,:;?@])""",
     re.VERBOSE | re.DOTALL,
 )
+PERMISSIVE = "/*+ permissive */"
+_begins_with_hint = re.compile(r"\s*(?:[a-z]+\s*)?/\*\+\s*permissive\s*\*/", re.IGNORECASE).match
 _UNCLOSED = {"'": "a text", '"': "a quoted name", "`": "an Ion value", "/": "a comment"}
 
 
@@ -96,6 +98,14 @@ def spans(text: str) -> Iterator[tuple[str, int, int]]:
         end = at + 1 if found is None else found.end()
         yield "wrong" if found is None else str(found.lastgroup), at, end
         at = end
+
+
+def is_permissive(statement: str) -> bool:
+    """Whether a statement has the hint PERMISSIVE, before or behind its first word.
+
+    As part of the text, the hint reaches every interface, and is among what replicas sign.
+    """
+    return _begins_with_hint(statement) is not None
 
 
 def may_read_past(text: str) -> bool:

@@ -19,7 +19,8 @@ import msgspec
 from stele.query.values import ranges
 from stele.query.values.decimals import DeclaredDecimal, as_number, digits_of
 from stele.query.values.model import MISSING, Bag, Value, as_time, is_number, plain
-from stele.query.values.order import ABSENT, TEXT, order_key, sort_text
+from stele.query.values.number_texts import ANY_SHAPE, number_shape
+from stele.query.values.order import ABSENT, TEXT, TIME, order_key, sort_text
 from stele.query.values.ranges import Span
 from stele.query.values.timestamps import DAY_NS, Timestamp
 
@@ -35,6 +36,9 @@ _DIGIT_TEXTS = Span((TEXT, "0"), (TEXT, ":"))
 _NO_DIGIT_TEXTS = [Span((), _DIGIT_TEXTS.low), Span(_DIGIT_TEXTS.high, (ABSENT,))]
 _FIRST_S, _LAST_S = -62_135_596_800, 253_402_300_799
 """The first and the last second of the years 1 to 9999, in Unix time."""
+
+KIND_BITS: Final = {type(each): 1 << order_key(each)[0] for each in (False, 0, 0.0, "", [], {})}
+"""The bit of `Contents.kinds` for each type of JSON."""
 
 _SHAPES = str.maketrans("123456789", "0" * 9)
 
@@ -116,6 +120,19 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether the field may have arrays or objects that contain times, or Ion numbers stored as strings."""
     has_other_case: bool = False
     """A document has the field under a name in another case."""
+    kinds: int = 0
+    """Has the bit `1 << kind` for each kind of `order_key` in the field. Time strings count as TIME."""
+    number_shape: str = ""
+    """The common `number_shape` of the numeric strings; empty if there are none."""
+
+    def within(self, spans: Sequence[Span]) -> list[Span]:
+        """The parts of `spans` in which the field may have known values."""
+        return ranges.intersection(spans, _spans_of_kinds(self.kinds))
+
+    def may_misorder(self, text: str) -> bool:
+        """Whether a numeric string and one of the field may sort differently as numbers."""
+        shape = number_shape(text)
+        return bool(self.number_shape) and (shape == ANY_SHAPE or shape != self.number_shape)
 
     @property
     def misplaces_times(self) -> bool:
@@ -123,7 +140,8 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.times is not None and (self.has_digit_texts or not self.times.shape)
 
 
-ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True)
+ALL_KINDS: Final = (1 << ABSENT) - 1
+ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True, ALL_KINDS, ANY_SHAPE)
 """The worst-case statistics of an indexed field: it may hold every kind of value."""
 
 Declared = Literal["", "number", "time", "inside"]
@@ -150,11 +168,6 @@ class IndexField:
         """
         self.declared = declared
         self.contents = contents
-        self.meets_numbers = False
-        """Whether a condition compared the field with a number.
-
-        Values of DECIMAL fields do not count, because they also match numeric strings.
-        """
 
     def taken(self, value: Value) -> Value:
         """Coerce the operand of a comparison to this field's declared type."""
@@ -198,12 +211,18 @@ class IndexField:
     def others(self, values: Sequence[Value]) -> list[Span]:
         """The index ranges whose types cannot be compared with `values`.
 
-        A write reads these ranges too, so that it raises the same type error as a full scan would.
+        A statement reads these ranges too, so that it raises the same type error as a full scan would.
         """
-        if self.declared == "time" or Timestamp not in map(type, values):
-            return ranges.others(values)
         contents = self.contents(False)
-        return [*ranges.no_times(), *[_DIGIT_TEXTS] * (contents.has_digit_texts and contents is not ANYTHING)]
+        if len(values) == 1 and contents.kinds == KIND_BITS.get(type(values[0])):  # As for most lookups.
+            return []
+        if self.declared in ("number", "time"):
+            return ranges.others(values)
+        if Timestamp not in map(type, values):
+            return contents.within(ranges.others(values))
+        contents = self.contents(True)
+        has_digit_texts = contents.has_digit_texts and contents is not ANYTHING
+        return contents.within([*ranges.no_times(), *[_DIGIT_TEXTS] * has_digit_texts])
 
     def equal(self, value: Value) -> Matches:
         """The index values and ranges for `field = value`. First coerce `value` with `taken()`."""
@@ -240,10 +259,15 @@ class IndexField:
 
         Empty unless the field has strings that would be compared with `value` numerically.
         """
-        self.meets_numbers |= type(value) is not DeclaredDecimal
         contents = self.contents(False)
         takes_texts = type(value) is DeclaredDecimal and contents.has_number_texts
         return [NUMBER_TEXTS] if contents.has_ion_numbers or takes_texts else []
+
+
+@lru_cache(ALL_KINDS + 1)
+def _spans_of_kinds(kinds: int) -> Sequence[Span]:
+    found = [Span((kind,), (kind + 1,)) for kind in range(ABSENT) if kinds >> kind & 1 and kind != TIME]
+    return ranges.union([*found, *[_DIGIT_TEXTS] * (kinds >> TIME & 1)])
 
 
 def _nearest(number: Value) -> tuple[int | float, bool]:

@@ -1,31 +1,70 @@
-"""Errors for values of wrong types, in strict mode and in statements that write.
+"""Errors for values of wrong types.
 
-Without these errors, an operator returns MISSING for a wrong type, and `=` returns FALSE. A write would then
-silently skip documents, or change the wrong documents if NOT, CASE or COALESCE transforms that result.
+Without these errors, an operator returns MISSING for a wrong type, and `=` returns FALSE. A statement would
+then silently skip documents, or take the wrong documents if NOT, CASE or COALESCE transforms that result.
 """
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable, Iterable
 
 from stele.query.errors import EvaluationFailed
-from stele.query.values.decimals import DeclaredDecimal, as_number, is_numeric
-from stele.query.values.model import MISSING, Value, as_time, is_known, kind_of, plain, shown
-from stele.query.values.order import SCALARS, TEXT, order_key
+from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number, is_numeric
+from stele.query.values.model import MISSING, Binary, Missing, Value, as_time, is_known, kind_of, plain, shown
+from stele.query.values.order import SCALARS, TEXT, order_key, sort_key
 from stele.query.values.timestamps import Timestamp
 
 _Convert = Callable[[Value], Value]
 _CONVERTERS: dict[type, _Convert] = {Timestamp: as_time, DeclaredDecimal: as_number}
 """By type, the conversion of a string that is compared with a value of that type."""
 
+_UNKNOWN = frozenset((type(None), Missing))
+_OF_PYTHON: dict[str, Binary] = {
+    "=": operator.eq,
+    "<>": operator.ne,
+    "<": operator.lt,
+    ">": operator.gt,
+    "<=": operator.le,
+    ">=": operator.ge,
+}
 
-def typed(compute: Callable[..., Value], message: str) -> Callable[..., Value]:
+_LEAVE_OUT = "leave out such documents first, as in x IS [NOT] STRING AND … or x IS DISTINCT FROM 'n/a' AND …"
+WAY_OUT = f"Convert the values with CAST(… AS …), or {_LEAVE_OUT}"
+WAY_OUT_OF_CAST = f"Correct the value, or clean it as with REPLACE(x, ',', ''), or {_LEAVE_OUT}"
+
+
+class WrongValue(EvaluationFailed):
+    """An aggregate or a sort has met a wrong value, whose `order_key` or `sort_key` is `key`."""
+
+    def __init__(self, message: str, key: tuple[Value, ...]) -> None:
+        super().__init__(message)
+        self.key = key
+
+
+class Comparisons(dict[tuple[type, type], Binary]):
+    """The functions of one comparison, by the types of its operands. Types that always fit need no check."""
+
+    def __init__(self, symbol: str, unchecked: Binary, checked: Binary) -> None:
+        self._symbol, self._unchecked, self._checked = symbol, unchecked, checked
+
+    def __missing__(self, types: tuple[type, type]) -> Binary:
+        left, right = types
+        if left is right and (left in (int, float) or (left is str and self._symbol in ("=", "<>"))):
+            found = _OF_PYTHON[self._symbol]
+        elif NUMBER_TYPES.issuperset(types) or _UNKNOWN.intersection(types):
+            found = self._unchecked
+        else:
+            found = self._unchecked if left is right and left in (str, bool, Timestamp) else self._checked
+        self[types] = found
+        return found
+
+
+def typed(compute: Callable[..., Value], message: str, way_out: str = WAY_OUT) -> Callable[..., Value]:
     """Wrap an operator or function to raise EvaluationFailed for a wrong type, not return MISSING.
 
     The error begins with `message`. A MISSING operand can still give a MISSING result.
     """
-
-    way_out = "Convert values with CAST(… AS …), or leave out such documents"
 
     def certain(*values: Value) -> Value:
         found = compute(*values)
@@ -59,15 +98,21 @@ def refuse_numeric(values: Iterable[Value]) -> None:
             raise EvaluationFailed(f"{each!r} is a text: convert it to a number with CAST(… AS DECIMAL)")
 
 
-def check_one_type(values: Iterable[Value], *, scalars_only: bool = False) -> None:
+def check_one_type(values: Iterable[Value]) -> None:
     """Raise EvaluationFailed if `values` mix types that can never be equal. Ignores null and MISSING."""
     known = filter(is_known, map(plain, values))
     first = next(known, None)
     for each in known:
-        if type(each) is not type(first):
-            types = order_key(first)[0], order_key(each)[0]
-            if types[0] != types[1] and not (scalars_only and not SCALARS.issuperset(types)):
-                raise _never_equal(first, each)
+        if type(each) is not type(first) and order_key(first)[0] != order_key(each)[0]:
+            raise _never_equal(first, each)
+
+
+def check_numbers(function: str, values: Iterable[Value]) -> None:
+    """Raise WrongValue for the first of the known `values` that is not a number."""
+    for each in values:
+        if type(each) not in NUMBER_TYPES:
+            message = f"{function} takes numbers, and {shown(each)} is {kind_of(each)}. {WAY_OUT}"
+            raise WrongValue(message, sort_key(each))
 
 
 def check_single(left: Value, right: Value, message: str) -> None:
@@ -116,31 +161,25 @@ class Members:
             self._converted[convert] = Members([*map(convert, self.elements)])
         return self._converted[convert], convert(value)
 
-    def has_of_one_type(self, value: Value, *, scalars_only: bool) -> Value:
+    def has_of_one_type(self, value: Value) -> Value:
         """Evaluate `value IN members`. Raises EvaluationFailed if nothing matches and a type differs."""
+        if value is None or value is MISSING:
+            return self.has(value)
+        key = order_key(value)
+        if key in self._keys:
+            return True
+        if len(self._types) == (key[0] in self._types):  # No member has another type.
+            return self._absent
         if (alike := self._alike(value)) is not None:
-            return alike[0].has_of_one_type(alike[1], scalars_only=scalars_only)
-        found = self.has(value)
-        if found is not True and is_known(value):
-            type_ = order_key(value)[0]
-            others = self._types - {type_}
-            if scalars_only:
-                others = others & SCALARS if type_ in SCALARS else frozenset()
-            if others:
-                raise _never_equal(
-                    value, next(each for each in self.elements if order_key(each)[0] in others)
-                )
-        return found
+            return alike[0].has_of_one_type(alike[1])
+        others = (each for each in self.elements if is_known(each) and order_key(each)[0] != key[0])
+        raise _never_equal(value, next(others))
 
 
 def _never_equal(left: Value, right: Value) -> EvaluationFailed:
     are_scalars = SCALARS.issuperset((order_key(left)[0], order_key(right)[0]))
-    way_out = (
-        "convert one of them with CAST(… AS …), or compare with IS DISTINCT FROM"
-        if are_scalars
-        else "compare single values, such as fields"
-    )
+    way_out = WAY_OUT if are_scalars else "Instead, compare single values, or find an element with x IN array"
     return EvaluationFailed(
         f"{kind_of(left)} never equals {kind_of(right)}, and {shown(plain(left))} is compared with "
-        f"{shown(plain(right))}: {way_out}"
+        f"{shown(plain(right))}. {way_out}"
     )
