@@ -264,8 +264,8 @@ class Store:
         """
         state = self._state(ledger)
         if seq is None:
-            seq = state.size - 1
-        elif not 0 <= seq < state.size:
+            return View(self.engine, state, state.size - 1, is_present=True)
+        if not 0 <= seq < state.size:
             raise BlockUnknown(seq, state.size)
         return View(self.engine, state, seq)
 

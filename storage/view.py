@@ -17,6 +17,7 @@ from stele.query.values.key_ranges import KeyRange
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
 from stele.rules.references import References
+from stele.wire.ledgers import Move, has_left
 from storage import keys, limits, rows
 from storage.database.disk import Cursor, Disk, FrozenRows
 from storage.declarations import Declarations
@@ -120,9 +121,10 @@ class SchemaStamp(NamedTuple):
 class View:
     """A ledger as of block `seq`. Its methods raise `LedgerUnknown` once the ledger is deleted."""
 
-    def __init__(self, disk: Disk, state: LedgerState, seq: int) -> None:
+    def __init__(self, disk: Disk, state: LedgerState, seq: int, *, is_present: bool = False) -> None:
         self._disk = disk
         self._state = state
+        self._is_present = is_present
         self.held_indexes: Mapping[tuple[str, str], HeldIndex] = {}
         """The indexes that this view has pinned for reading, by table name and index name."""
         self._opened: dict[tuple[str, str], IndexAsOf] = {}
@@ -136,6 +138,16 @@ class View:
     @property
     def ledger_id(self) -> bytes:
         return self._state.row.id
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the view stands for the present of a ledger whose later blocks may be elsewhere."""
+        return self._is_present and (self._state.row.importing or has_left(self.move))
+
+    @property
+    def move(self) -> Move | None:
+        """The ledger's move to another cluster, as of now."""
+        return self._state.row.move
 
     @property
     def references(self) -> References:

@@ -170,9 +170,7 @@ def clear_source(world: World) -> None:
         expiry.follow(world, world.source)
     _list_erasures(world)
     _repeat_erasures(world, world.source)
-    checks.run(
-        world, world.source, [checks.records, checks.access_paths, checks.erased_content, checks.journal]
-    )
+    checks.run(world, world.source, [checks.the_past, checks.erased_content, checks.journal])
 
 
 OPERATIONS: dict[Callable[[World], None], float] = {

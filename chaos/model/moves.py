@@ -15,6 +15,7 @@ class ModelWithMoves(ModelWithFiles):
     """The model, extended with the steps of a move.
 
     From the first on, no request adds a block. After the last, repeated erasures and releases of holds do.
+    From the commit on, reads of the present are refused.
     """
 
     def __init__(self, *arguments: Any) -> None:
@@ -44,12 +45,16 @@ class ModelWithMoves(ModelWithFiles):
             ledger = self.ledgers[case.names[0]]
             last = ledger.last
             is_refused = f"problem:{refusal}".encode() in answer.body  # Also in the lines of a load.
-            if not is_refused or (request.method == "GET" and "as_of" not in dict(request.query)):
+            if not is_refused or (request.method == "GET" and not self._may_refuse_read(request, ledger)):
                 super().check(request, answer)
             if ledger.name in self.ledgers and any(
                 not _is_of_seal(each) for each in self._blocks(ledger.name, last)[1:]
             ):
                 raise Wrong(f"expected {refusal}, and no new block")
+
+    def _may_refuse_read(self, request: Request, ledger: Ledger) -> bool:
+        query, has_left = dict(request.query), self._moves[ledger.id][0] != "paused"
+        return "as_of" in query or (has_left and "documents" in request.names and "as_of_seq" not in query)
 
     def _move(self, case: Case, ledger: Ledger | None) -> None:
         step = case.body()

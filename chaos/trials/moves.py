@@ -80,7 +80,8 @@ class Moves:
                     what = f"it has moved with {size} blocks, has acknowledged block {seq}, and is now {info}"
                     found.append(Anomaly("a moved ledger takes writes", what))
             for name, status in self._erasure_statuses.items():
-                read = await nodes.patiently(f"{name}/tables/t/documents/erased")
+                seq = (await nodes.patiently(name)).body["size"] - 1
+                read = await nodes.patiently(f"{name}/tables/t/documents/erased?as_of_seq={seq}")
                 if read.status != 410:
                     what = f"{name} has answered an erasure with {status}, and a read with {read.status}"
                     found.append(Anomaly("what was erased is gone", what))

@@ -56,7 +56,7 @@ from node.service.sender import Sender
 from node.service.statement_columns import columns_page
 from node.service.statement_tables import hold_tables
 from node.service.statement_tables import tables_of as tables_of
-from node.service.views import Views
+from node.service.views import Views, check_complete
 from stele.format.index_keys import Range
 from stele.format.names import is_table_id, make_table_id, table_name
 from stele.query.plan.past import (
@@ -209,6 +209,8 @@ class StatementReads:
 
     async def page(self, wanted: Wanted) -> Page:
         """Read a page. Raises Problem, and what reading a view or a transaction raises."""
+        if _reads_present(wanted):
+            check_complete(self.view)
         if not isinstance(wanted, _Unnamed) and wanted.table not in INFORMATION_SCHEMA:
             self.names.add(table_name(wanted.table))
         match wanted:
@@ -684,6 +686,14 @@ class StatementReads:
 
     def _may_read(self, table: str) -> bool:
         return self.sender.principal.may("read", self.view.ledger, table)
+
+
+def _reads_present(wanted: Wanted) -> bool:
+    """Whether a request reads documents, or their totals, up to the statement's own view."""
+    if isinstance(wanted, DocumentRead | Between | WalkChanges) and wanted.table not in INFORMATION_SCHEMA:
+        past = wanted.past
+        return past is None or (past.moment if isinstance(past, Snapshot) else past.end) is None
+    return isinstance(wanted, Total | CountEntries | GroupTotals)
 
 
 class NamedReads:

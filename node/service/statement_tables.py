@@ -73,7 +73,7 @@ def hold_tables(
             _, documents = view.use_of(name, created_seq)
             form = table if transaction is None else written if transaction.writes_to(name) else watched
             # The number is that of the newest block, without the writes of an open transaction.
-            is_counted = transaction is None and view.is_as_now(name, created_seq)
+            is_counted = transaction is None and view.is_as_now(name, created_seq) and not view.is_incomplete
             found.append(
                 replace(
                     form, may_read=may_read, may_write=may_write, documents=documents, is_counted=is_counted

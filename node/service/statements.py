@@ -31,7 +31,7 @@ from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads, content_of
 from node.service.statement_tables import hold_tables, named_schemas
 from node.service.stored_refusals import with_names
-from node.service.views import Views
+from node.service.views import Views, check_complete
 from node.service.writer import (
     CONFLICTS,
     Signatures,
@@ -53,8 +53,8 @@ from stele.query.syntax.tokens import first_word, may_change
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
-from stele.wire.ledgers import copy_state
 from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
+from stele.wire.ledgers import has_left
 from storage.apply.moving import stopped_by
 from storage.errors import LedgerImporting
 from storage.ledger_state import CATALOGUE_TABLE
@@ -174,6 +174,7 @@ class Statements:
         found = self.workers.in_node.look_up(ask, named, partial(content_of, view))
         if found is None:
             return None
+        check_complete(view)
         table = found.observed.table
         self.workers.statistics.add(view.ledger_id, [found.observed])
         if (notes := sender.read_notes) is not None:
@@ -310,7 +311,7 @@ class Statements:
         The state machine checks this too, but never sees a statement that changes nothing.
         """
         state = self.views.store.machine.ledgers.get(reads.view.ledger)
-        if state is None or copy_state(state.row.importing, state.row.move) is None:
+        if state is None or not (state.row.importing or has_left(state.row.move)):
             return
         if first_word(ask.statement) == "CREATE":
             return  # Readers start with IF NOT EXISTS. `apply` refuses what would be new.

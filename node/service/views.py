@@ -14,7 +14,8 @@ from node.problems import Problem
 from stele.format.errors import InvalidTime
 from stele.format.tiles import TilePlace
 from stele.format.times import parse_time
-from storage.errors import BlockUnknown
+from storage.apply.moving import stopped_by
+from storage.errors import BlockUnknown, LedgerImporting
 from storage.journal.blocks import Journal
 from storage.rows import Sealed
 from storage.store import Store
@@ -80,18 +81,25 @@ class Views:
         reading.shows(view.ledger_id, view.seq)
         return view
 
+    async def documents(self, reading: Reading) -> View:
+        """The requested view, to read documents from it. Raises as `check_complete` does."""
+        view = await self.view(reading)
+        check_complete(view)
+        return view
+
     async def proved(self, reading: Reading) -> tuple[View, Sealed]:
         """The requested view, and the newest seal, which covers the view and block `min_seq`.
 
         Without `as_of` and `as_of_seq`, the view is as of that seal. Both results are invalid after the next
         `await`. For a time before the ledger existed, the view shows its first block, which has no documents.
-        Raises NotSealed when no seal comes in time.
+        Raises NotSealed when no seal comes in time, and as `check_complete` does.
         """
         ledger = reading.ledger
         await self.fresh(reading)
         dated = reading.as_of is not None or reading.as_of_seq is not None
         seq = self._seq_of(reading) or 0 if dated else None
         view = self.store.view(ledger, seq)
+        check_complete(view)
         covered_seq = view.seq if reading.min_seq is None else max(view.seq, reading.min_seq)
         sealed = await self.sealing.covering(ledger, covered_seq)
         self.store.check_identity(ledger, view.ledger_id)
@@ -145,6 +153,24 @@ class Views:
         """Whether this node's newest seal, and so a checkpoint, covers `size` blocks."""
         sealed = self.store.sealed(ledger)
         return sealed is not None and sealed.size >= size
+
+
+def check_complete(view: View) -> None:
+    """Refuse a read of the present from a copy that may lack the ledger's later writes and erasures.
+
+    Such a copy still describes its own tables, rules and blocks. Raises LedgerImporting and Problem.
+    """
+    if not view.is_incomplete:
+        return
+    if view.move is None:
+        raise LedgerImporting(view.ledger, "can be read only as of a block")
+    if view.move.state == "committed":
+        raise Problem("overloaded", stopped_by(view.ledger, view.move).detail)
+    raise Problem(
+        "ledger-read-only",
+        f"ledger {view.ledger!r} has moved to cluster {view.move.target}, which has its later writes and "
+        "erasures: read there, or read this copy as of a block",
+    )
 
 
 def _time_us(as_of: str) -> int:

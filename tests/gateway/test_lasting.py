@@ -95,18 +95,15 @@ def test_a_new_key_does_not_escape_a_hold_placed_around_its_commit(connection, s
     assert "is deleted" in caplog.text
 
 
-def test_a_moved_ledger_warns_once_and_refuses_a_write_of_no_rows(connection, stele_blocking_ledger):
-    ledger, notices = stele_blocking_ledger, []
-    connection.add_notice_handler(lambda notice: notices.append(notice.message_primary))
+def test_a_moved_ledger_refuses_reads_and_a_write_of_no_rows(connection, stele_blocking_ledger):
+    ledger = stele_blocking_ledger
     ledger.set_move("paused", "other")
     size = len([*ledger.export()]) - 1
     for state in ("committed", "moved"):
         ledger.set_move(state, "other", size=size)
-    for _ in range(2):
-        assert connection.execute("SELECT * FROM t").fetchall() == []
-    assert ["has moved" in each for each in notices] == [True]
-    with pytest.raises(psycopg.Error, match="read-only"):
-        connection.execute("DELETE FROM t")
+    for statement in ("SELECT * FROM t", "BEGIN READ ONLY; SELECT * FROM t", "ROLLBACK; DELETE FROM t"):
+        with pytest.raises(psycopg.errors.ReadOnlySqlTransaction):
+            connection.execute(statement)
 
 
 def test_a_ping_or_commit_is_refused_after_the_token_has_ended(start_for_module):

@@ -32,24 +32,24 @@ def test_a_reader_of_a_moved_ledger_can_ensure_its_tables(pair):
 def test_only_a_committed_move_makes_the_source_a_copy(pair):
     def marks():
         page = pair.nodes[0].ask("GET", f"/console/ledgers/{pair.name}").body
-        return b"has moved" in page, "Stele-Copy" in pair.nodes[0].ask("GET", pair.path).headers
+        return b"has moved" in page, pair.nodes[0].ask("GET", f"{pair.path}/tables/t/documents").status
 
     for state in ("paused", "live"):
         assert pair.nodes[0].ask("PUT", f"{pair.path}/move", {"state": state, "target": "x"}).status == 200
-        assert marks() == (False, False)
+        assert marks() == (False, 200)
         pair.old.query("DELETE FROM t")
     pair.move()
-    assert marks() == (True, True)
+    assert marks() == (True, 409)
     with pytest.raises(LedgerReadOnly):
         pair.old.query("DELETE FROM t")
 
 
-def test_a_driver_reads_a_copy_but_cannot_delete_nothing(pair):
+def test_a_driver_cannot_read_a_copy_or_delete_nothing(pair):
     def check(node, reason):
         driver = Driver(node.url, pair.name)
-        assert driver.run("SELECT * FROM t") == []
-        with pytest.raises(ClientError, match=f"BadRequestException.*{reason}"):
-            driver.run("DELETE FROM t")
+        for statement in ("SELECT * FROM t", "DELETE FROM t"):
+            with pytest.raises(ClientError, match=f"BadRequestException.*{reason}"):
+                driver.run(statement)
 
     assert pair.nodes[1].ask("POST", f"{pair.path}/import", b"\n".join(blocks_of(pair)[:2])).status == 200
     check(pair.nodes[1], "imported")

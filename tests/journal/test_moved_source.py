@@ -31,7 +31,7 @@ from stele.wire.journal import Departure
 from storage.check import fsck
 from storage.journal.blocks import Journal
 from tests.background_work import until_erased
-from tests.journal.test_moving import Pair, before, key_of
+from tests.journal.test_moving import Pair, before, key_of, newest
 from tests.node.guarded import DAY_US, now_us
 from tests.node.served import ServedNode
 from tests.waiting import eventually
@@ -149,7 +149,8 @@ def test_the_commands_erase_in_a_source_with_a_provable_index_and_back_it_up(pai
     ):
         assert run(command.split()) == 0, command
     assert stored(pair.nodes[0], gone + kept) == kept
-    assert list(pair.old.query("SELECT VALUE text FROM t WHERE text >= ''", complete=True)) == kept[:1]
+    query, seq = "SELECT VALUE text FROM t WHERE text >= ''", pair.old.info().size - 1
+    assert list(pair.old.query(query, as_of_seq=seq, verify=False)) == kept[:1]
 
 
 def test_a_new_erasure_that_reaches_the_source_does_not_look_done(pair):
@@ -160,7 +161,7 @@ def test_a_new_erasure_that_reaches_the_source_does_not_look_done(pair):
     assert pair.old.erase("t", "early", "all", reason="r", idempotency_key="once").seq == first.seq
     with pytest.raises(LedgerReadOnly):
         pair.old.erase_subject(pair.old.plan_erasure(reason="asked", prefix="k"))
-    assert pair.old.get("t", "k").data == {}
+    assert newest(pair.old, "k").data == {}
 
 
 def test_contents_and_uploads_expire_in_the_source(pair, monkeypatch):
@@ -173,9 +174,12 @@ def test_contents_and_uploads_expire_in_the_source(pair, monkeypatch):
     monkeypatch.setattr("node.upkeep.retention_expiry.DAY_US", -DAY_US)
     node.run(services.expiring._expire(*services.store.tables_that_expire()))
     node.run(services.sweeping.end_abandoned(now_us() + DAY_US))
-    eventually(lambda: not list(pair.old.scan(ATTACHMENTS_TABLE)), "all parts are erased")
+    eventually(
+        lambda: not list(pair.old.scan(ATTACHMENTS_TABLE, as_of_seq=pair.old.info().size - 1)),
+        "all parts are erased",
+    )
     with pytest.raises(Gone):
-        pair.old.get("t", "k")
+        newest(pair.old, "k")
 
 
 def test_retention_needs_consent_also_in_a_table_that_was_replaced(pair):
@@ -219,11 +223,11 @@ def test_a_client_with_both_policies_sees_no_fork(pair, has_read_before):
         if has_read_before:
             old.get("t", "kept")
         diverge(pair)
-        old.get("t", "kept")
+        newest(old, "kept")
     with of_both(pair, 1, memory) as target:
         assert target.ledger(pair.name).get("t", "kept").data == {}
     with of_both(pair, 0, memory) as source, pytest.raises(Rollback):
-        source.ledger(pair.name).get("t", "kept")
+        newest(source.ledger(pair.name), "kept")
 
 
 def test_a_false_departure_hides_no_fork(pair, monkeypatch, tmp_path):
@@ -254,7 +258,8 @@ def test_a_superseded_file_stays_so_in_the_target_and_in_an_import_of_the_source
     export_journal(pair.old, tmp_path / "export")
     with ServedNode(tmp_path) as node, BlockingClient(node.url) as third:
         import_export(third, VerifiedExport(tmp_path / "export", TrustPolicy(pair.old.info().verifier_key)))
-        for ledger in (pair.old, pair.new, third.ledger(pair.name)):
+        assert pair.old.attachments("t", "k", as_of_seq=pair.old.info().size - 1) == files[:1]
+        for ledger in (pair.new, third.ledger(pair.name)):
             assert ledger.attachments("t", "k") == files[:1]
             for name in "ab":
                 with pytest.raises(Gone):

@@ -96,6 +96,11 @@ def before(monkeypatch, stage, act):
     monkeypatch.setattr(moving._Mover, stage, staged)
 
 
+def newest(ledger, key):
+    """Read a document of the table t as of the last block, which the source of a move allows."""
+    return ledger.get("t", key, as_of_seq=ledger.info().size - 1)
+
+
 def kill():
     raise Killed
 
@@ -120,26 +125,20 @@ def test_clients_go_on_at_the_target(pair):
     second = pair.new.put("t", "k", {"n": 2})
     with closing(pair.new.changes("t", after=position)) as changes:
         assert next(each for each in changes if each.revisions).seq == second.seq
-    assert [each.get("t", "k").data["n"] for each in (pair.new, pair.old)] == [2, 1]
+    assert pair.new.get("t", "k").data == {"n": 2}
     assert pair.move().pause_s is None
 
 
 @pytest.mark.filterwarnings("error")
 def test_a_copy_says_so_and_refuses_statements_that_match_nothing(pair, monkeypatch, caplog):
     def check(node, ledger, state, slug):
-        for path in (
-            "",
-            "/tables/t/documents/k",
-            "/tables/t/documents/none",
-            "/export",
-            "/tables",
-            "/blocks/0",
-        ):
+        for path in ("", "/export", "/tables", "/blocks/0"):
             assert node.ask("GET", pair.path + path).headers.get("Stele-Copy") == state, path
         caplog.clear()
         for _ in range(2):
-            assert len(ledger.query("SELECT * FROM t", verify=False)) == 1
-        assert [pair.name in each.message for each in caplog.records if each.name == "stele"] == [True]
+            assert len(ledger.query("SELECT * FROM t", as_of_seq=seq, verify=False)) == 1
+        logged = [pair.name in each.message for each in caplog.records if each.name == "stele"]
+        assert logged == ([True] if state else [])
         for text in ("DELETE FROM t WHERE n = 7", "UPDATE t SET n = 2 WHERE n = 7", "DROP TABLE IF EXISTS u"):
             assert node.ask("POST", f"{pair.path}/query", {"statement": text}).slug == slug
 
@@ -147,13 +146,13 @@ def test_a_copy_says_so_and_refuses_statements_that_match_nothing(pair, monkeypa
         found = client.ledger("$access").query("SELECT * FROM ledgers", verify=False)
         return [each.get("state", each["act"]) for each in found if each["ledger"] == pair.name]
 
-    pair.old.put("t", "k", {"n": 1})
+    seq = pair.old.put("t", "k", {"n": 1}).seq
     before(monkeypatch, "commit", kill)
     with pytest.raises(Killed):
         pair.move()
     check(pair.nodes[1], pair.new, "importing", "ledger-importing")
     pair.move()
-    check(pair.nodes[0], pair.old, "moved", "ledger-read-only")
+    check(pair.nodes[0], pair.old, None, "ledger-read-only")
     assert "Stele-Copy" not in pair.nodes[1].ask("GET", pair.path).headers
     with pytest.raises(LedgerReadOnly):
         pair.old.erase_subject(pair.old.plan_erasure(reason="asked", where="n = 7"))
@@ -194,7 +193,7 @@ def test_the_source_takes_no_kind_of_write(pair):
     ):
         with pytest.raises(LedgerReadOnly):
             refused()
-    assert old.transact(lambda tx: tx.get("t", "k")).data == {"n": 1}
+    assert newest(old, "k").data == {"n": 1}
     assert old.info().size == size
     pair.source.create_ledger(pair.name, deletion_protection=False)
     pair.source.delete_ledger(pair.name)

@@ -155,7 +155,7 @@ SCHEMA_NAMES = {
 _SHOWN = {
     "Stele-Ledger-Id": "The id of the ledger, in hex. A later ledger can have the same name.",
     "Stele-Read-Seq": "Of a read: the block as of which it was answered.",
-    "Stele-Copy": "`moved` or `importing`, if this is not the live copy of the ledger.",
+    "Stele-Copy": "`importing`, if the ledger's import is unfinished.",
 }
 
 
@@ -344,8 +344,9 @@ def _problems(route: Route) -> dict[str, Any]:
         slugs += ["invalid-field"] if is_struct else ()
     if route.method != "GET":
         slugs += _CHANGING
-        if "{ledger}" in route.path and not route.only_reads:
-            slugs += ["ledger-importing", "ledger-read-only"]
+    writes = route.method != "GET" and not route.only_reads
+    if "{ledger}" in route.path and (writes or route.permission == "read"):
+        slugs += ["ledger-importing", "ledger-read-only"]
     if route.leader == "always":
         slugs += _WRITING
     by_status: dict[int, list[str]] = {}

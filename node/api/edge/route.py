@@ -19,7 +19,7 @@ from node.api.edge.problems import SERVER
 from node.api.edge.request import Request
 from node.problems import Problem
 from node.service.views import Reading
-from stele.wire.ledgers import COPY_HEADER, copy_state
+from stele.wire.ledgers import COPY_HEADER
 from stele.wire.query_time import extra_wait_s
 from storage.store import Store
 
@@ -160,8 +160,8 @@ class Call:
         if self.ledger_id is not None:
             headers["Stele-Ledger-Id"] = self.ledger_id.hex()
             state = self.store.machine.ledgers.get(self.names[0]) if self.store and self.names else None
-            if state is not None and (copy := copy_state(state.row.importing, state.row.move)):
-                headers[COPY_HEADER] = copy
+            if state is not None and state.row.importing:
+                headers[COPY_HEADER] = "importing"
         if self.read_seq is not None:
             headers["Stele-Read-Seq"] = f"{self.read_seq}"
 

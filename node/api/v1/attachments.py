@@ -44,7 +44,7 @@ from node.problems import Problem
 from node.service.attachments import Owner
 from node.service.proofs import Proofs
 from node.service.uploads import Commit, Uploads
-from node.service.views import Views
+from node.service.views import Views, check_complete
 from node.service.writer import Writer
 from stele.format.attachment import (
     CHUNK_SIZE_BYTES,
@@ -128,6 +128,8 @@ async def _owner(call: Call, query: LedgerQuery, views: Views) -> Owner:
     view = await views.view(call.reading(query))
     if call.method != "GET":
         call.read_seq = None
+    elif not (isinstance(query, ManifestQuery) or (isinstance(query, AttachmentsQuery) and query.history)):
+        check_complete(view)  # Erasures and reads of the past need those two in the source of a move.
     table_id = query.table_id if isinstance(query, OwnerQuery | AttachmentsQuery) else UNSET
     return Owner.of(views.store, view, table_of(name, table_id), key)
 

@@ -187,7 +187,7 @@ async def get_document(
     _, table, key = call.names
     if query.proof:
         return await _get_proved(call, query, views, proofs)
-    view = await views.view(call.reading(query))
+    view = await views.documents(call.reading(query))
     revision = _shown(view, table, key, query)
     etag = view.etag(table, revision.version)
     if matches_copy(call, etag):
@@ -352,7 +352,7 @@ async def list_documents(call: Call, query: ListQuery, views: Views) -> WholeAns
     document counts as four rows.
     """
     _, table = call.names
-    view = await views.view(call.reading(query))
+    view = await views.documents(call.reading(query))
     after, _, tag = query.after.partition("/")
     if tag and tag != view.tag(table):
         raise TableDropped(table, replaced=True)
@@ -398,7 +398,7 @@ async def get_history(
         if query.table_id is not UNSET:
             raise Problem("invalid-parameter", "with a table_id, there are no proofs", field="proof")
         return await _prove_history(call, query, views, proofs)
-    view = await views.view(call.reading(query))
+    view = await views.documents(call.reading(query))
     table = table_of(name, query.table_id)
     async with views.reads.slice():
         shown = _history_page(view, table, key, query)

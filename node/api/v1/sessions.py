@@ -38,6 +38,7 @@ from node.problems import Problem
 from node.service.authors import principal_in
 from node.service.statements import Statements
 from node.service.stored_refusals import with_names
+from node.service.views import check_complete
 from node.service.writer import Writer, committed, refusal
 from stele.format.names import table_name
 from stele.format.times import format_time
@@ -189,6 +190,7 @@ class OpenTransactions:
         """
 
         async def read() -> Document | None:
+            check_complete(transaction.view)
             return transaction.get(table, key)
 
         may_wait = transaction.waiter is not None and bool(self.sessions.turns)
@@ -373,6 +375,7 @@ async def list_session_documents(
     """
     table = call.names[2]
     async with transactions.of(call, query) as transaction, reads.slice():
+        check_complete(transaction.view)
         page = transaction.scan(table, query.prefix, query.after, query.limit, limits.PAGE_SIZE_BYTES_MAX)
     call.note_read(table, (each.key for each in page.documents))
     following = b"" if page.after is None else b',"next":' + encode(page.after)

@@ -56,7 +56,7 @@ from stele.verify.errors import VerificationError
 from stele.verify.merkle import leaf_hash, verify_inclusion
 from stele.wire.access import Whoami
 from stele.wire.journal import Consistency, Inclusion
-from stele.wire.ledgers import LedgerInfo, copy_state
+from stele.wire.ledgers import LedgerInfo
 
 T = TypeVar("T")
 
@@ -183,9 +183,7 @@ class LedgerSession:
 
     async def info(self) -> LedgerInfo:
         """The ledger's size, id and verifier key, unverified. Raises NotFound."""
-        info = await self.get("", LedgerInfo)
-        self.transport.copies.note(self.name, copy_state(info.importing, info.move))  # For older nodes.
-        return info
+        return await self.get("", LedgerInfo)
 
     async def whoami(self) -> Whoami:
         """The principal and its grants in the cluster that has this ledger."""

@@ -1,4 +1,4 @@
-"""Warns of answers from a ledger that has moved away, or whose import is unfinished.
+"""Reminds of an unfinished import, whose tables, blocks and past can already be read.
 
 Such a read is a correct call, so the warning goes to a log, and is not a Python warning.
 """
@@ -12,34 +12,27 @@ from contextvars import ContextVar
 from stele.common.observer import Warn, log_warning
 
 _WARNED_MAX = 1_024
-_TEXTS = {
-    "moved": (
-        "ledger {!r} has moved to another cluster, so this copy lacks later writes and erasures: use the "
-        "cluster that `stele ledger show` names"
-    ),
-    "importing": (
-        "the import of ledger {!r} is unfinished, so this copy may lack blocks, no retention, hold or "
-        "approval rule prevents its deletion, and erasure and expiry wait: repeat the import or move to "
-        "finish it"
-    ),
-}
 
 
 class CopyWarnings:
-    """Warns that a ledger has moved away or is still being imported, once per ledger and condition."""
+    """Warns once per ledger that it is still being imported."""
 
     def __init__(self, warn: Warn = log_warning) -> None:
         self._warn = warn
-        self._warned: set[tuple[str, str]] = set()
+        self._warned: set[str] = set()
 
     def note(self, ledger: str, state: str | None) -> None:
-        """Warn if `state`, the Stele-Copy header, says that the ledger has moved or is being imported."""
+        """Warn if `state`, the Stele-Copy header, says that the ledger is being imported."""
         current = _redirected.get() or self
-        if state is not None and state in _TEXTS and (ledger, state) not in current._warned:
+        if state == "importing" and ledger not in current._warned:
             if len(current._warned) >= _WARNED_MAX:
                 current._warned.clear()
-            current._warned.add((ledger, state))
-            current._warn(_TEXTS[state].format(ledger))
+            current._warned.add(ledger)
+            current._warn(
+                f"the import of ledger {ledger!r} is unfinished, so this copy may lack blocks, no retention, "
+                "hold or approval rule prevents its deletion, and erasure and expiry wait: repeat the import "
+                "or move to finish it"
+            )
 
 
 _redirected: ContextVar[CopyWarnings | None] = ContextVar("copy_warnings", default=None)
@@ -47,7 +40,7 @@ _redirected: ContextVar[CopyWarnings | None] = ContextVar("copy_warnings", defau
 
 @contextmanager
 def warning_of_copies(warn: Warn | None) -> Iterator[None]:
-    """Send warnings about moved or half-imported ledgers to `warn`. None drops them, as for an importer."""
+    """Send warnings about unfinished imports to `warn`. None drops them, as for an importer."""
     token = _redirected.set(CopyWarnings(warn or (lambda text: None)))
     try:
         yield

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TypeGuard
 
 from msgspec import Meta
 
@@ -37,13 +37,12 @@ class Move(Response, frozen=True):
 
 
 COPY_HEADER = "Stele-Copy"
+"""Has the value "importing" in responses about an unfinished import."""
 
 
-def copy_state(importing: bool, move: Move | None) -> str | None:
-    """A ledger's COPY_HEADER value: "importing", "moved", or None if it is live or paused for a move."""
-    if importing:
-        return "importing"
-    return None if move is None or move.state == "paused" else "moved"
+def has_left(move: Move | None) -> TypeGuard[Move]:
+    """Whether a move is committed, so that its target may have later writes."""
+    return move is not None and move.state != "paused"
 
 
 class LedgerInfo(Response, frozen=True):

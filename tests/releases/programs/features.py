@@ -238,7 +238,10 @@ def answers():
             "sum": list(bank.query("SELECT SUM(amount) FROM postings WHERE account = 'a1'", complete=True)),
             "files": [(each.id, each.name) for each in bank.attachments("contracts", "c1", superseded=True)],
             "blocks": list(bank.blocks(0, limit=seq + 1)),
-            "moved": [client.ledger(name).get("t", "k").data for name in ("arrived", "imported", "left")],
+            "moved": [
+                each.get("t", "k", as_of_seq=each.info().size - 1).data
+                for each in map(client.ledger, ("arrived", "imported", "left"))
+            ],
             "repeated": bank.put(
                 "accounts", "ada", {"balance": 10, "iban": "CH1"}, idempotency_key="put"
             ).seq,

@@ -450,7 +450,10 @@ class Survey:
         table, files = self.tables[document.table], self.system_table(ATTACHMENTS_TABLE)
         if table.id == files and table.may_read and document.parts:
             with suppress(Gone):  # The upload has ended meanwhile.
-                record = (await self.search.documents.get(ATTACHMENTS_TABLE, document.key, verify=False)).data
+                read = self.search.documents.get
+                record = (
+                    await read(ATTACHMENTS_TABLE, document.key, as_of_seq=self.read_seq, verify=False)
+                ).data
                 document = replace(document, files=(record["name"],) if "name" in record else ())
         if files is None or table.system or not (document.parts or document.kept):
             return replace(document, attachments=0)

@@ -64,7 +64,7 @@ from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.checkpoint import Trust, policy_of
 from stele.verify.erasure_list import Erased, Kept, Ranges
 from stele.wire.inventory import Inventory, StoredTable
-from stele.wire.ledgers import LedgerInfo, copy_state
+from stele.wire.ledgers import LedgerInfo, has_left
 from stele.wire.retention import ErasureReplica
 
 APPROVALS_VALID = timedelta(days=7)
@@ -476,7 +476,7 @@ def _check_reason(reason: str) -> None:
 
 def check_not_moved(info: LedgerInfo) -> None:
     """Raise LedgerReadOnly if the ledger has moved to another cluster, so that its data here may be stale."""
-    if info.move is not None and copy_state(info.importing, info.move) == "moved":
+    if has_left(info.move):
         raise LedgerReadOnly(
             f"nothing was erased: ledger {info.name!r} has moved to cluster {info.move.target}; erase there"
         )

@@ -14,6 +14,7 @@ from stele.client.errors import (
     Conflict,
     Forbidden,
     Invalid,
+    LedgerReadOnly,
     NotFound,
     OutcomeUnknown,
     SteleError,
@@ -193,9 +194,9 @@ class Erasures:
                         "returns the earlier erasure; a new key also erases the versions written since"
                     )
                 later = each.version
-        except Forbidden:
+        except (Forbidden, LedgerReadOnly) as error:
             if not is_covered:
-                warn("without the role reader, it is not proved that all of these versions are erased")
+                warn(f"without the history, it is not proved that all of these versions are erased: {error}")
         present = (await self._retention.proved_table(name, key)).table
         if present != before.table:
             raise VerificationFailed(

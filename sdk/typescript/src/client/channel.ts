@@ -12,14 +12,9 @@ export interface Binding {
   readonly warn: (warning: string) => void;
   /** From the first response, so that no request reaches a later ledger of the same name. */
   id?: string | undefined;
-  /** The last value of Stele-Copy that was logged. */
-  copy?: string;
+  /** Whether it was logged that the ledger's import is unfinished. */
+  hasWarnedOfImport?: boolean;
 }
-
-const COPIES = new Map([
-  ["moved", "has moved to another cluster, so this copy lacks later writes and erasures"],
-  ["importing", "is an unfinished import, so it may lack blocks"],
-]);
 
 /** Sends requests about one ledger. Their paths are relative to it. */
 export class Channel {
@@ -83,12 +78,10 @@ export class Channel {
       query: { ...request.query, ledger_id: this.binding.id },
       onHeaders: (headers) => {
         this.binding.id ??= headers.get("Stele-Ledger-Id") ?? undefined;
-        const copy = headers.get("Stele-Copy") ?? "";
-        const fact = COPIES.get(copy);
-        if (fact && copy !== this.binding.copy) {
-          this.binding.copy = copy;
+        if (headers.get("Stele-Copy") === "importing" && !this.binding.hasWarnedOfImport) {
+          this.binding.hasWarnedOfImport = true;
           // Not `onWarning`, which may throw: the read is a correct call.
-          console.warn(`Stele: ledger ${this.binding.name} ${fact}`);
+          console.warn(`Stele: ledger ${this.binding.name} is an unfinished import, so it may lack blocks`);
         }
       },
     };
