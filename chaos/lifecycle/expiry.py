@@ -105,7 +105,8 @@ def _erased(copy: Copy, documents: list[_Document]) -> list[_Document]:
     """The documents of which the node has erased all revisions."""
     statement = "SELECT VALUE h.metadata.id FROM history('{}') AS h WHERE h.erased IS MISSING"
     table_ids = {table.id for table, _ in documents}
-    left = {each: [*copy.ledger.query(statement.format(each))] for each in table_ids}
+    seq = copy.ledger.info().size - 1  # The source of a move answers only as of a block.
+    left = {each: [*copy.ledger.query(statement.format(each), as_of_seq=seq)] for each in table_ids}
     return [(table, key) for table, key in documents if key not in left[table.id]]
 
 

@@ -53,8 +53,8 @@ from stele.query.syntax.tokens import first_word, may_change
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
-from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
 from stele.wire.ledgers import has_left
+from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
 from storage.apply.moving import stopped_by
 from storage.errors import LedgerImporting
 from storage.ledger_state import CATALOGUE_TABLE

@@ -167,5 +167,5 @@ def test_an_erasure_is_repeated_in_the_source_of_a_move(stele, books, copy, targ
     selection = "--prefix=k0", "--reason=asked", "--list-file=list", "--policy=policy"
     succeeds(stele("erasure", "subject", books.name, *selection, *now, *there))
     succeeds(stele(*command, books.name, "list", "--list-policy=policy", *now))
-    assert [each.data for each in books.scan("t")] == ROWS[1:]
+    assert [each.data for each in books.scan("t", as_of_seq=books.info().size - 1)] == ROWS[1:]
     assert written(copy) == [None, *ROWS[1:]]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import time
-from collections.abc import Iterator
+from collections.abc import AsyncIterator
 from datetime import datetime, timedelta, tzinfo
 from pathlib import Path
 from typing import Any, Self
@@ -13,7 +13,8 @@ import msgspec
 import pytest
 
 from node.upkeep.clocks import Clocks
-from stele.client import BlockingLedger, Revision, TableRules
+from stele.client import TableRules
+from stele.client.erasure.inventory import Inventories
 from storage.erasure.retention import DAY_US
 from tests.cli.conftest import Stele
 from tests.client.malice import lie_about
@@ -76,15 +77,14 @@ def test_a_deletion_does_not_postpone_what_is_explained(
     assert stele("document", "put", ledger, "t", "ada", '{"net":4200}').code == 0
     assert stele("document", "delete", ledger, "t", "ada").code == 0
     assert stele("retention", "set", ledger, "t", "--keep-days", "10", "--yes").code == 0
-    history = BlockingLedger.history
+    stored_pages = Inventories.stored_pages
 
-    def aged(self: BlockingLedger, table: str, key: str, **options: Any) -> Iterator[Revision]:
+    async def aged(*arguments: Any) -> AsyncIterator[list[Any]]:
         """As if the content had been written earlier."""
-        for each in history(self, table, key, **options):
-            written_at = each.at - timedelta(days=11) if each.op == "put" else each.at
-            yield msgspec.structs.replace(each, at=written_at)
+        async for put, delete in stored_pages(*arguments):
+            yield [msgspec.structs.replace(put, at=put.at - timedelta(days=11)), delete]
 
-    monkeypatch.setattr(BlockingLedger, "history", aged)
+    monkeypatch.setattr(Inventories, "stored_pages", aged)
     explained = stele("retention", "explain", ledger, "t", "ada", "-o", "json")
     assert explained.json["can_be_erased"].startswith("now"), explained.json
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
-from itertools import chain
 from math import inf
 from typing import Literal
 
@@ -16,7 +15,8 @@ from stele.cli.confirmation import is_agreed
 from stele.cli.connection import SESSION, Flag, Session, Unverified
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.key_hints import hinting_at_key
-from stele.client import BlockingLedger, LedgerInfo, NotFound, SteleError
+from stele.client import BlockingLedger, Ledger, LedgerInfo, NotFound, SteleError
+from stele.client.bridge import blocking_iterator
 from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.rules.system import CONTEXTS_TABLE
@@ -199,16 +199,18 @@ def explain_retention(
         present = reached.approval_rules(name, verify=False)
         # A table can only be dropped without approval rules.
         approvals = present.rules if present.table_id == rules.table_id else ()
-        revisions = iter(reached.history(table, key, verify=None if table == name else False))
-        newest = next(revisions, None)
-        if newest is None:
+        # Unlike the history, the inventory also answers in an unfinished import and in the source of a move.
+        pages = blocking_iterator(Ledger._stored_pages)(reached, table, None, {"key": key})
+        revisions = [each for page in pages for each in page]
+        if not revisions:
             raise NotFound(f"there is no document {key!r} in table {table!r}")
+        newest = revisions[-1]
         erased: int | None = None
         content_at: datetime | None = None
         unerased_at = newest.at
         # After a correction of the time, an older revision can have the latest one.
-        for each in chain([newest], revisions):
-            if each.op == "put" and each.erased is None:
+        for each in reversed(revisions):
+            if not each.is_delete and each.erased is None:
                 content_at = max(content_at or each.at, each.at).astimezone(UTC)
             if each.erased is None:
                 unerased_at = max(unerased_at, each.at)

@@ -40,7 +40,8 @@ def _uncertain(ledger: BlockingLedger) -> Iterator[dict[str, object]]:
     erased = map(FileKeys.of, ledger.rows(_ERASED_MANIFESTS, as_of_seq=seq, timeout_s=LONGEST))
     for owner in sorted({each.owner for each in erased if each is not None}):
         # Only a manifest that is not erased names the document.
-        for manifest in ledger.scan(ATTACHMENTS_TABLE, prefix=FileKeys(owner, "").manifest, limit=1):
+        prefix = FileKeys(owner, "").manifest
+        for manifest in ledger.scan(ATTACHMENTS_TABLE, prefix=prefix, limit=1, as_of_seq=seq):
             table, key = manifest.data["table"], manifest.data["key"]
             try:
                 # A node that does not mark uncertain files refuses `as_of_seq`.
