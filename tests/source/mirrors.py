@@ -81,9 +81,9 @@ class Mirror:
     def run(self, command, *options):
         return stele("source", command, self.ledger.name, self.dsn, *options)
 
-    def follow(self, *options):
+    def follow(self, *options, code=0):
         done = self.run("postgres", "--once", *options)
-        assert done.code == 0, done.err
+        assert done.code == code, done.err
         return done
 
     def compare(self, code=0):

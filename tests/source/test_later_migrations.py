@@ -4,8 +4,6 @@
 
 import pytest
 
-from stele.source.errors import NotReady
-from stele.source.recorder import Recorder
 from tests.postgres_server import postgres, postgres_server
 from tests.source.mirrors import mirror, node
 
@@ -15,7 +13,7 @@ pytestmark = pytest.mark.system
 def test_a_resumption_without_differences_and_a_rewrite_are_counted(mirror):
     mirror.follow("--table", "t")
     mirror.sql("ALTER TABLE t REPLICA IDENTITY NOTHING")
-    mirror.follow()
+    mirror.follow(code=1)
     mirror.compare(5)
     mirror.sql("ALTER TABLE t REPLICA IDENTITY DEFAULT")
     with mirror.running() as source:
@@ -37,26 +35,10 @@ def test_later_secrets_are_excluded_or_wait(mirror):
         "ALTER TABLE t ADD pwd text, ADD salt text; UPDATE t SET pwd = 'hidden';"
         "CREATE TABLE u (token text PRIMARY KEY); INSERT INTO u VALUES ('hidden')"
     )
-    assert '"salt"' in mirror.follow().err
+    assert '"salt"' in mirror.follow(code=1).err
     assert not mirror.has("hidden")
-    mirror.follow("--table", "u")
+    mirror.follow("--table", "u", "--exclude", "t.salt")
     assert mirror.rows("u").keys() == {"hidden"}
-
-
-def test_a_source_that_ends_after_saving_a_secret_column_has_warned(mirror, monkeypatch):
-    mirror.follow("--table", "t")
-    mirror.sql("ALTER TABLE t ADD salt text")
-    save = Recorder.save
-
-    async def save_and_end(*arguments):
-        await save(*arguments)
-        raise NotReady(["the source ends here"])
-
-    with monkeypatch.context() as patch:
-        patch.setattr(Recorder, "save", save_and_end)
-        ended = mirror.run("postgres", "--once")
-    assert ended.code != 0
-    assert '"salt"' in ended.err + mirror.follow().err
 
 
 def test_sparse_columns_write_no_nulls_until_turned_off(mirror):

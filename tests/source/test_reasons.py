@@ -285,7 +285,7 @@ def test_untraceable_keys_hold_the_reconcile_of_a_table_with_erased_rows(mirror,
     mirror.ledger.erase("u", erased, [0], reason="asked")
     mirror.sql(f"ALTER TABLE u {migration}")
     assert mirror.run("reconcile").code == 1
-    assert "cannot be reconciled" in mirror.follow().err
+    assert "cannot be reconciled" in mirror.follow(code=1).err
     assert [*mirror.compare(5)["not_compared"]] == ['"public"."u"']
     mirror.sql("UPDATE u SET name = 'anonymous' WHERE name = 'Mia'")
     assert mirror.run("reconcile").code == 0

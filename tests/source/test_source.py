@@ -235,7 +235,7 @@ def test_a_table_that_is_created_again_is_reported_and_stops_no_other(pair):
     pair.sql("INSERT INTO t VALUES (3, 'c')")
     assert pair.run("compare", "--wait-s", "0.1") == Exit.UNAVAILABLE
     least = pair.database.dsn_of("least").replace("@", ":x@")
-    assert pair.run("postgres", "--once", dsn=least) == Exit.OK
+    assert pair.run("postgres", "--once", dsn=least) == Exit.ERROR
     assert (pair.rows().keys(), pair.rows("u")) == ({"1", "2", "3"}, {})
     pair.sql(f"ALTER PUBLICATION {pair.slots()[0][0]} ADD TABLE u")
     assert pair.run("postgres", "--once", dsn=least) == pair.run("compare") == Exit.OK

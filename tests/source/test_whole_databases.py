@@ -23,7 +23,7 @@ def test_a_role_without_ownership_follows_the_others_when_one_table_loses_its_ke
     mirror.sql("\n".join(statements(refused.err)))
     mirror.follow("--table", "t", "--table", "u")
     mirror.sql("ALTER TABLE u DROP CONSTRAINT u_pkey; INSERT INTO t VALUES (4)")
-    assert "DROP TABLE" in mirror.follow("--table", "t", "--table", "u").err
+    assert "DROP TABLE" in mirror.follow("--table", "t", "--table", "u", code=1).err
     assert ("4" in mirror.rows(), [*mirror.compare(5)["not_followed"]]) == (True, ['"public"."u"'])
     removed = mirror.run("remove", "--table", "u", "-o", "json")
     mirror.sql("\n".join(removed.json["advice"]))
@@ -39,12 +39,12 @@ def test_tables_in_trouble_do_not_prevent_the_first_start(mirror):
     mirror.sql(";".join(f"ALTER TABLE {each} OWNER TO {role}" for each in ("t", "keyless", "taken")))
     mirror.ledger.create_table("taken")
     mirror.ledger.put("taken", "mine", {})
-    mirror.follow("--table", "public.*")
+    mirror.follow("--table", "public.*", code=1)
     found = mirror.compare()
     assert (found["rows"], mirror.published, mirror.rows("taken")) == (3, {"t"}, {"mine": {}})
     assert found["not_followed"].keys() == {f'"public"."{each}"' for each in ("foreign_", "keyless", "taken")}
     mirror.sql("\n".join(statements(found["not_followed"]['"public"."foreign_"'])))
-    mirror.follow()
+    mirror.follow(code=1)
     assert len(mirror.compare()["not_followed"]) == 2
 
 
@@ -53,7 +53,7 @@ def test_an_unreadable_table_is_streamed_and_waits_for_its_reconcile(mirror):
     mirror.follow("--table", "public.*")
     role = mirror.as_role("REVOKE pg_read_all_data FROM {0}; GRANT SELECT ON u TO {0}")
     mirror.sql("ALTER TABLE t ADD n int DEFAULT 5; INSERT INTO t VALUES (4)")
-    assert "GRANT SELECT" in mirror.follow().err
+    assert "GRANT SELECT" in mirror.follow(code=1).err
     found = mirror.compare(5)
     assert ("4" in mirror.rows(), found["rows"], [*found["not_compared"]]) == (True, 1, ['"public"."t"'])
     assert mirror.run("reconcile").code != 0
@@ -103,16 +103,18 @@ def test_excluded_tables_stay_excluded(mirror):
 def test_a_preview_changes_nothing_and_warns_of_secrets(mirror):
     mirror.sql(
         "CREATE TABLE web_session (session_key text PRIMARY KEY, expires date); CREATE TABLE log (v int);"
-        "CREATE TABLE people (email text PRIMARY KEY, password text, token text, password_changed date)"
+        "CREATE TABLE people (email text PRIMARY KEY);"
+        "CREATE TABLE users (id int PRIMARY KEY, password text, token text, password_changed date)"
     )
     done = mirror.run(
-        "postgres", "--preview", "--table", "public.*", "--exclude", "people.token", "-o", "json"
+        "postgres", "--preview", "--table", "public.*", "--exclude", "users.token", "-o", "json"
     )
     assert {each["table"].split(".")[1]: (each["state"], each["excluded"]) for each in done.json} == {
         '"log"': ("not followed", []),
-        '"people"': ("followed", ["token"]),
+        '"people"': ("not followed", []),
         '"t"': ("followed", []),
-        '"web_session"': ("followed", []),
+        '"web_session"': ("not followed", []),
+        '"users"': ("followed", ["password", "token"]),
     }
     columns = ("session_key", "expires", "email", "password", "token", "password_changed")
     assert [each for each in columns if f'."{each}"' in done.err] == ["session_key", "email", "password"]

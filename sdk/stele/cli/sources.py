@@ -43,7 +43,7 @@ class SourceOptions:
     """Never record this TABLE.COLUMN, which need not exist yet; may be repeated. Saved for later runs."""
 
     include: Names = ()
-    """Undo the exclusion of this TABLE.COLUMN; may be repeated."""
+    """Record this TABLE.COLUMN, although it was excluded or looks like a secret; may be repeated."""
 
     exclude_table: Names = ()
     """Never mirror this table, or those that begin with PREFIX*; may be repeated. Saved for later runs."""
@@ -94,9 +94,9 @@ def postgres(
     dsn
         Such as postgresql://user@host/database. Give the password in PGPASSWORD or ~/.pgpass.
     once
-        End when caught up, or after failures for --timeout-s.
+        End when caught up, or after failures for --timeout-s. Fails if a table or column was left out.
     preview
-        Change nothing. List the tables, and warn of keys and columns that look like secrets.
+        Change nothing. List the tables, and the keys and columns that look like secrets.
     metrics_listen
         Serve Prometheus metrics at this HOST:PORT.
     """

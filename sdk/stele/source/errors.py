@@ -35,8 +35,17 @@ class NotReady(InputError):
     code = "database-not-ready"
 
     def __init__(self, advice: list[str]) -> None:
-        super().__init__("the database is not ready: run the SQL above as its administrator")
+        super().__init__("the database is not ready: follow the advice above, as its administrator")
         self.advice = advice
+
+
+class Undecided(InputError):
+    """Keys or columns look like secrets. The message has the options that decide about each."""
+
+    code = "secrets-undecided"
+
+    def __init__(self, questions: list[str]) -> None:
+        super().__init__(f"start the source again with your decisions. {' '.join(questions)}")
 
 
 class Superseded(Unavailable):

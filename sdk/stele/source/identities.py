@@ -65,7 +65,7 @@ def identified(catalogue: Catalogue, settings: Settings) -> Entries:
 
     New tables in followed schemas are added. The OID is 0 if no PostgreSQL table matches.
     """
-    before = {name: _with_exclusions(catalogue, each) for name, each in settings.tables.items()}
+    before = {name: with_exclusions(catalogue, each) for name, each in settings.tables.items()}
     entries = dict(before)
     taken = {each.oid for each in assigned(catalogue, entries).values()}
     for table in catalogue.tables.values():
@@ -168,19 +168,19 @@ def _with_shared_rows(catalogue: Catalogue, entries: Entries, before: Entries) -
     for name, each in before.items():
         former |= dict.fromkeys([each.oid, *(each.shape.partitions if each.shape else ())], name)
     for name, entry in entries.items():
-        excluded = _with_exclusions(catalogue, entry).excluded
+        excluded = with_exclusions(catalogue, entry).excluded
         known = entry.shape.partitions if entry.shape else {}
         for child in catalogue.descendants(entry.oid):
             if child.oid in present:
                 heir = present[child.oid]
-                result[heir] = _with_exclusions(catalogue, result[heir], excluded)
+                result[heir] = with_exclusions(catalogue, result[heir], excluded)
             elif child.is_partition and former.get(child.oid, name) != name and child.oid not in known:
                 attached = former[child.oid]
                 result[name] = _successor(name, result[name], child, {attached: before[attached]})
-    return {name: _with_exclusions(catalogue, each) for name, each in result.items()}
+    return {name: with_exclusions(catalogue, each) for name, each in result.items()}
 
 
-def _with_exclusions(catalogue: Catalogue, entry: Followed, added: Collection[str] = ()) -> Followed:
+def with_exclusions(catalogue: Catalogue, entry: Followed, added: Collection[str] = ()) -> Followed:
     """Keep columns excluded when they are renamed, and when they are dropped and added again."""
     if not (excluded := {*entry.excluded, *added}) or (table := catalogue.tables.get(entry.oid)) is None:
         return entry

@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
 from stele.common.errors import UsageError
-from stele.source.catalogue import Catalogue, read_catalogue, scope_of
+from stele.source.catalogue import Catalogue, Definition, read_catalogue, scope_of
 from stele.source.database import query
 from stele.source.dropped import with_choice
 from stele.source.identities import assigned, enter
 from stele.source.reasons import Reason, merged
-from stele.source.sensitive import needs_acceptance
+from stele.source.sensitive import is_secret_name, needs_acceptance
 from stele.source.state import Settings
 from stele.source.tables import UnfitTable, identifier
 from stele.source.values import TYPE_MAP
@@ -111,27 +111,40 @@ class _EntryEditor:
         elif is_insert_only and not entry.is_insert_only and found.key.is_immediate:
             raise UsageError(f"{table} has a key, so that all its changes can be recorded: use --table")
         entry = replace(entry, is_removed=False, is_insert_only=is_insert_only)
-        if entry.oid in self._catalogue.tables:
-            present = self._catalogue.table(entry)
-            if needs_acceptance(self._settings, entry, present):
-                entry = replace(entry, accepted_key=present.key)
         self.entries[name] = entry
+        # Naming a table is a decision about its key only if the table would be followed anyway.
+        if found and found.schema in self._settings.schemas:
+            self._accept_key(name, found)
         return name
 
     def exclude(self, table: str, column: str) -> None:
         name = self._entry_with(table, column, may_come_later=True)
-        if column not in (entry := self.entries[name]).excluded:
-            self.entries[name] = replace(entry, excluded=(*entry.excluded, column))
+        entry = self.entries[name]
+        self.entries[name] = replace(
+            entry,
+            excluded=tuple(dict.fromkeys((*entry.excluded, column))),
+            undecided_columns=tuple(each for each in entry.undecided_columns if each != column),
+        )
 
     def include(self, table: str, column: str) -> None:
-        name, found = self._entry_with(table, column), self._catalogue.by_name.get(table)
-        entry = self.entries[name]
+        name = self._entry_with(table, column, may_come_later=is_secret_name(column))
+        entry, found = self.entries[name], self._catalogue.by_name.get(table)
         numbers = {each.number for each in found.attributes if each.name == column} if found else set()
         self.entries[name] = replace(
             entry,
             excluded=tuple(each for each in entry.excluded if each != column),
             excluded_numbers=tuple(each for each in entry.excluded_numbers if each not in numbers),
+            accepted_columns=tuple(dict.fromkeys((*entry.accepted_columns, column))),
+            undecided_columns=tuple(each for each in entry.undecided_columns if each != column),
         )
+        if found and found.key and column in found.key.columns:
+            self._accept_key(name, found)
+
+    def _accept_key(self, name: str, found: Definition) -> None:
+        entry = self.entries[name]
+        table = self._catalogue.table(replace(entry, oid=found.oid))
+        if needs_acceptance(self._settings, entry, table):
+            self.entries[name] = replace(entry, accepted_key=table.key)
 
     def upgrade_types(self) -> None:
         """Switch all tables to the newest mapping of PostgreSQL's types to field types.
@@ -158,9 +171,9 @@ class _EntryEditor:
             others = {each.lower(): each for each in present if each not in entry.excluded}
             if not entry.is_recorded and (similar := get_close_matches(column.lower(), others, cutoff=0.75)):
                 raise UnfitTable(
-                    f"{problem}: name {identifier(others[similar[0]])}, or exclude it after the first copy"
+                    f"{problem}: name {identifier(others[similar[0]])}, or give this after the first copy"
                 )
-            self.warnings.append(f"{problem} yet: it will be excluded if it is added, so check the spelling")
+            self.warnings.append(f"{problem} yet: the option applies if it is added, so check the spelling")
         return name
 
     def _entry(self, table: str) -> str:

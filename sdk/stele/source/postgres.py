@@ -16,9 +16,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import replace as with_members
+from itertools import chain
 from typing import Any, Literal
 
 from msgspec.structs import replace
@@ -29,17 +30,18 @@ from stele.common.observer import LOGGING, Observer
 from stele.runner.retries import DatabaseDown, retrying
 from stele.source import checks, declarations, dropped, slots
 from stele.source.database import blocking, connect, database_errors, same_server
-from stele.source.errors import Gap, NotReady, SettingsChanged
+from stele.source.errors import Gap, NotReady, SettingsChanged, Undecided
 from stele.source.metrics import Metrics
-from stele.source.options import Options
+from stele.source.options import Options, with_options
 from stele.source.pgoutput import lsn_text
 from stele.source.reasons import whole
 from stele.source.reconcile import Reconciler
 from stele.source.recorder import Recorder, change_settings
 from stele.source.replication import Replication
 from stele.source.routes import Routes
+from stele.source.sensitive import column_questions
 from stele.source.start import Start, planned_start, slot_name
-from stele.source.state import FORM, STATE_TABLE, Position, State, read_state
+from stele.source.state import FORM, STATE_TABLE, Position, Settings, State, read_state
 from stele.source.stream import Stream
 from stele.source.watcher import Watcher
 
@@ -105,10 +107,16 @@ async def _connected(dsn: str, *, replication: bool = False) -> AsyncIterator[Co
         yield connection
 
 
-def _check_reconciled(state: State) -> None:
-    """Raise NotReady if the role cannot read a table that awaits a reconcile."""
-    entries = [state.settings.tables[name] for name in state.settings.pending]
-    if advice := [line for each in entries for line in each.trouble.splitlines()]:
+def _check_complete(settings: Settings, questions: Iterable[list[str]]) -> None:
+    """Raise Undecided or NotReady if the source has left out a column, or a table that it should follow.
+
+    A table of SCHEMA.* is wanted only if it has a key.
+    """
+    if undecided := [*chain(*questions)]:
+        raise Undecided(undecided)
+    entries = [each for each in settings.tables.values() if not each.is_removed]
+    wanted = [each for each in entries if each.is_recorded or (each.shape and each.shape.key)]
+    if advice := [line for each in wanted for line in each.trouble.splitlines()]:
         raise NotReady(advice)
 
 
@@ -138,7 +146,7 @@ class _Run:
             if self._mode == "reconcile" and state is not None:
                 if state.settings.form != FORM:
                     raise Conflict("the running source is of an earlier release: restart it with this one")
-                return await self._ask_running_source(slot)
+                return await self._ask_running_source(slot, state.settings)
             raise DatabaseDown(f"another source is running with the slot {slot}; this one waits")
         self._until_us = await blocking(connection, slots.clock_us)
         until_lsn = None if self._mode == "follow" else await blocking(connection, slots.flushed_lsn)
@@ -146,7 +154,7 @@ class _Run:
         while True:
             try:
                 await self._round(slot, until_lsn)
-                return _check_reconciled(self._recorder.state) if self._mode == "reconcile" else None
+                return _check_complete(self._watcher.settings, self._watcher.surveyed.questions.values())
             except SettingsChanged:
                 continue
             except Gap as gap:
@@ -154,11 +162,14 @@ class _Run:
                     raise
                 source.gap, gaps_left = gap, gaps_left - 1
 
-    async def _ask_running_source(self, slot: str) -> None:
+    async def _ask_running_source(self, slot: str, saved: Settings) -> None:
         """Mark all tables as pending, and wait until the running source has reconciled them."""
         source = self._source
         if not source.has_requested:
             choice = source.options.keeps_dropped
+            chosen = await blocking(self._connection, with_options, saved, source.options)
+            if chosen.settings != dropped.with_choice(saved, choice):
+                raise Conflict("a running source takes no new options: stop it, and repeat the command")
             await change_settings(
                 self._ledger, lambda settings: dropped.with_choice(settings, choice).with_reason(_REQUEST)
             )
@@ -168,7 +179,9 @@ class _Run:
             if await blocking(self._connection, slots.try_lock, slot):
                 raise DatabaseDown("the running source has stopped")
             await asyncio.sleep(5 * _POLL_S)
-        return _check_reconciled(found) if found else None
+        if found is not None:
+            followed = [each for each in found.settings.tables.values() if each.is_published]
+            _check_complete(found.settings, map(column_questions, followed))
 
     async def _round(self, slot: str, until_lsn: int | None) -> None:
         source, connection = self._source, self._connection
@@ -179,7 +192,7 @@ class _Run:
             stored, settings=await dropped.recalled(self._ledger, stored.settings)
         )
         start = await blocking(connection, planned_start, options, slot, found, known)
-        gap = await self._checked(start)
+        gap = await self._checked(start, is_first=stored is None)
         if stored is None:
             await self._create_state_table()
         state = stored or State(start.settings)
@@ -202,12 +215,17 @@ class _Run:
             await asyncio.gather(*tasks, return_exceptions=True)
             await self._recorder.close()
 
-    async def _checked(self, start: Start) -> Gap | None:
+    async def _checked(self, start: Start, *, is_first: bool) -> Gap | None:
         """Raise if replication cannot start. In mode "reconcile", a Gap (lost changes) is returned."""
         gaps = [*start.gaps, *filter(None, [self._source.gap])]
         gap = max(gaps, key=lambda each: (each.is_rewound, not each.keeps_slot), default=None)
         if gap is not None and self._mode != "reconcile":
             raise gap
+        questions = [
+            each for name, each in start.surveyed.questions.items() if is_first or name in start.added
+        ]
+        if questions:
+            raise Undecided([*chain(*questions)])
         if start.advice:
             raise NotReady(start.advice)
         for warning in start.warnings:

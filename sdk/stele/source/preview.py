@@ -9,7 +9,7 @@ from typing import Literal, NamedTuple
 import msgspec
 
 from stele.client import Ledger
-from stele.source import sensitive, slots
+from stele.source import slots
 from stele.source.database import connect, database_errors, same_server
 from stele.source.options import Options
 from stele.source.start import planned_start, slot_name
@@ -59,5 +59,5 @@ async def preview(ledger: Ledger, options: Options) -> Preview:
                 excluded=tuple(each.name for each in attributes if each.name in entry.excluded),
                 advice=entry.trouble,
             )
-            warnings += sensitive.warnings(table, has_key_secret=options.key_secret is not None)
+            warnings += surveyed.questions.get(name, ())
     return Preview([rows[each] for each in sorted(rows)], warnings, start.advice)

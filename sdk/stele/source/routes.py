@@ -27,7 +27,7 @@ from stele.source.reasons import (
 )
 from stele.source.rekeyed import Rekeyed
 from stele.source.rows import Converter
-from stele.source.sensitive import needs_acceptance
+from stele.source.sensitive import needs_acceptance, unaccepted_columns
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table, UnfitTable, identifier
 from stele.source.watcher import Watcher
@@ -106,9 +106,11 @@ class Routes:
         present = catalogue.table(entry) if entry.oid else None
         permitted = _permitted(entry, relation, is_seen) if entry.excluded else relation.columns
         table = await blocking(self._connection, _table_of, catalogue, entry, present, relation, permitted)
+        if secrets := unaccepted_columns(entry, table):  # The catalogue may no longer have these columns.
+            table = replace(table, columns=tuple(each for each in table.columns if each.name not in secrets))
         try:
             if needs_acceptance(watcher.settings, entry, table):
-                raise UnfitTable(f"the new key of {table.sql_name} looks like a secret")
+                raise UnfitTable(f"the new key of {table.sql_name} looks secret or personal")
             converter = Converter(table, relation.columns, self._key_secret)
         except UnfitTable as error:
             await self.note_unreadable(name, error)

@@ -62,6 +62,10 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     """The old key columns after `key` has changed. Documents use them until the table is reconciled."""
     accepted_key: tuple[str, ...] = ()
     """Key columns that the user has approved for recording, even if they look like secrets."""
+    accepted_columns: tuple[str, ...] = ()
+    """Columns that are recorded although they look like secrets."""
+    undecided_columns: tuple[str, ...] = ()
+    """Columns that look like secrets. They are among `excluded` until the user decides."""
     former_keys: tuple[tuple[str, ...], ...] = ()
     excluded: tuple[str, ...] = ()
     """The current and former names of the excluded columns."""
@@ -151,6 +155,8 @@ class Settings(msgspec.Struct, frozen=True, omit_defaults=True):
     on_drop: Literal["", "keep", "keep-protected", "delete"] = ""
     """What happens to the documents of a dropped table. Releases up to 0.4.0 leave it out."""
     has_sparse_columns: bool = False
+    lists_accepted: bool = False
+    """False in the settings of releases up to 0.8.0, whose recorded columns all count as accepted."""
     publication_oid: int = 0
     cause: Cause | Literal[""] = ""
 

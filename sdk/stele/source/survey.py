@@ -11,17 +11,14 @@ from stele.format.deprecation import moved
 from stele.source import publication
 from stele.source.catalogue import Catalogue
 from stele.source.checks import comment, identity_advice, reading_advice
-from stele.source.identities import identified
+from stele.source.identities import identified, with_exclusions
 from stele.source.publication import Change
 from stele.source.reasons import Reason, Shape, between, merged, of_keys, whole, withholding
-from stele.source.sensitive import needs_acceptance
+from stele.source.sensitive import column_questions, key_question, needs_acceptance, unaccepted_columns
 from stele.source.state import Followed, Settings
 from stele.source.tables import Table
 
 _FORMER_KEYS_MAX = 16
-_UNACCEPTED = (
-    "Its key looks like a secret, and no erasure removes a key. Name it with --exclude-table or --table."
-)
 _HELD = (
     "Its keys have changed, so rows that the ledger has erased could be recorded again. Delete or anonymize "
     "them in PostgreSQL, then run `stele source reconcile`."
@@ -33,7 +30,8 @@ class CatalogueState(NamedTuple):
 
     `tables` has the published or publishable tables by ledger table name. `changes` are the publication
     changes that the role may make. `troubles` maps the quoted name of each table that is not followed or
-    cannot be reconciled to SQL advice. `excluded` names the tables that the user has excluded.
+    cannot be reconciled to SQL advice. `excluded` names the tables that the user has excluded. `questions`
+    has the user's choices about keys and columns that look like secrets, by ledger table name.
     """
 
     settings: Settings
@@ -41,6 +39,7 @@ class CatalogueState(NamedTuple):
     changes: list[Change]
     troubles: dict[str, str]
     excluded: list[str]
+    questions: dict[str, list[str]]
 
 
 def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str] = {}) -> CatalogueState:
@@ -49,7 +48,7 @@ def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str]
     New and changed tables are marked as needing a copy or resynchronization. `refusals` says why some tables
     cannot be created in the ledger.
     """
-    entries, tables, wanted = {}, {}, {}
+    entries, tables, wanted, questions = {}, {}, {}, {}
     of_all = publication.reason_of(catalogue, settings)
     for name, entry in identified(catalogue, settings).items():
         before = settings.tables.get(name, entry)
@@ -59,13 +58,17 @@ def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str]
                 entries[name] = _ended(before, entry)
             continue
         table, published_by = catalogue.table(entry), settings.publication_of(entry)
-        shape, membership = catalogue.shape(table), publication.membership(catalogue, published_by, entry.oid)
+        if before.is_recorded and not settings.lists_accepted:
+            recorded = before.shape.columns if before.shape else table.fields
+            accepted = [each for each in unaccepted_columns(entry, table) if each in recorded]
+            entry = replace(entry, accepted_columns=(*entry.accepted_columns, *accepted))
         advice = _unfitness(catalogue, entry, table)
-        if not advice and needs_acceptance(settings, entry, table):
-            if settings.publications:
-                advice = [comment(_UNACCEPTED)]
-            else:  # A person makes the first start, and gets a warning.
-                entry = replace(entry, accepted_key=table.key)
+        if not (advice or entry.is_removed):
+            entry = _without_secrets(catalogue, entry, table)
+            table, questions[name] = catalogue.table(entry), column_questions(entry)
+            if needs_acceptance(settings, entry, table):
+                advice, questions[name] = [comment(key_question(table))], [key_question(table)]
+        shape, membership = catalogue.shape(table), publication.membership(catalogue, published_by, entry.oid)
         if not (advice or entry.is_removed):
             advice = reading_advice(catalogue, table)
             if not membership:
@@ -85,13 +88,24 @@ def survey(catalogue: Catalogue, settings: Settings, refusals: Mapping[str, str]
         entries[name] = replace(entry, trouble="\n".join(advice), is_pending=entry.reason is not None)
     states = publication.states(catalogue, settings)
     oid = states[settings.slot].oid if settings.slot in states else 0
-    settings = replace(settings, tables=entries, publications=states, publication_oid=oid)
+    settings = replace(
+        settings, tables=entries, publications=states, publication_oid=oid, lists_accepted=True
+    )
     troubles = {each.sql_name: each.trouble for each in entries.values() if each.trouble}
     troubles |= _left_out(catalogue, settings)
-    excluded = _excluded(catalogue, settings)
-    return CatalogueState(
-        settings, tables, publication.changes(catalogue, settings, wanted), troubles, excluded
+    changes = publication.changes(catalogue, settings, wanted)
+    questions = {name: each for name, each in questions.items() if each}
+    return CatalogueState(settings, tables, changes, troubles, _excluded(catalogue, settings), questions)
+
+
+def _without_secrets(catalogue: Catalogue, entry: Followed, table: Table) -> Followed:
+    """Exclude the columns that look like secrets, until the user decides about them."""
+    new, present = (
+        unaccepted_columns(entry, table),
+        {each.name for each in catalogue.tables[entry.oid].attributes},
     )
+    undecided = tuple(each for each in (*entry.undecided_columns, *new) if each in present)
+    return with_exclusions(catalogue, replace(entry, undecided_columns=undecided), new)
 
 
 def _unfitness(catalogue: Catalogue, entry: Followed, table: Table) -> list[str]:

@@ -18,7 +18,7 @@ from psycopg2.extensions import connection as Connection
 
 from stele.client import Conflict, Invalid, LedgerReadOnly, LedgerReplaced
 from stele.common.observer import Observer
-from stele.source import checks, declarations, publication, sensitive, slots
+from stele.source import checks, declarations, publication, slots
 from stele.source.catalogue import Catalogue, read_catalogue, scope_of
 from stele.source.database import blocking
 from stele.source.errors import NotReady, SettingsChanged
@@ -70,6 +70,7 @@ class Watcher:
         self._prepared: set[str] = set()
         self._resuming: set[str] = set()
         self._troubles: dict[str, str] = {}
+        self._questions: dict[str, list[str]] = {}
         self._read_s = self._files_due_s = 0.0
 
     @property
@@ -238,25 +239,17 @@ class Watcher:
                 refusals[name] = str(error)
                 continue
             self._prepared.add(name)
-            has_key_secret = bool(before.key_secret_check)
-            for warning in () if is_recorded else sensitive.warnings(table, has_key_secret=has_key_secret):
-                self._observer.warn(warning)
         return refusals
 
     def _warn_of_new_columns(self, before: Settings, surveyed: CatalogueState) -> None:
-        warn = self._observer.warn
         for name, table in surveyed.tables.items():
-            if (then := before.tables.get(name)) and then.is_recorded:
-                is_same = then.is_published and then.key == table.key
-                fields = then.shape.columns if then.shape and is_same else ()
-                for each in sensitive.warnings(
-                    table, has_key_secret=bool(before.key_secret_check), known=fields
-                ):
-                    warn(each)
             known = before.tables[name].excluded if name in before.tables else ()
             present = {each.name for each in self.catalogue.tables[table.oid].attributes}
-            for column in sorted(present & table.excluded - {*known}):
-                warn(f"column {column} of {table.sql_name} is excluded, because it may hold excluded values")
+            undecided = surveyed.settings.tables[name].undecided_columns
+            for column in sorted(present & table.excluded - {*known, *undecided}):
+                self._observer.warn(
+                    f"column {column} of {table.sql_name} is excluded, because it may hold excluded values"
+                )
 
     def _report(self, resumed: list[str]) -> None:
         warn, entries, troubles = self._observer.warn, self.settings.tables, self.surveyed.troubles
@@ -265,7 +258,13 @@ class Watcher:
             if self._troubles.get(sql_name) != advice:
                 state = "cannot be reconciled" if sql_name in published else "is NOT followed"
                 warn(f"table {sql_name} {state} until this is resolved: {' '.join(advice.splitlines())}")
-        self._troubles = troubles
+        questions = {
+            name: each for name, each in self.surveyed.questions.items() if not entries[name].trouble
+        }
+        for name, each in questions.items():
+            if self._questions.get(name) != each:
+                warn(" ".join(each))
+        self._troubles, self._questions = troubles, questions
         resuming = {name for name, each in entries.items() if each.reason and each.reason.cause == "resumed"}
         self._metrics.resumptions.inc(len({*resumed} | (resuming - self._resuming)))
         self._resuming = resuming
@@ -274,7 +273,7 @@ class Watcher:
                 f"the stream lacks the changes of {', '.join(resumed)} since the table was replaced or "
                 "unpublished: only their result is recorded"
             )
-        self._metrics.tables_not_followed = len(troubles.keys() - published)
+        self._metrics.tables_not_followed = len(troubles.keys() - published) + len(questions)
         self._metrics.tables_pending = len(self.settings.pending)
 
 

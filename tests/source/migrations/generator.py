@@ -23,7 +23,7 @@ def plan_of(seed):
     statements, options = _first_tables(schema)
     tracer = traced.Tracer(random.Random(seed))
     statements += traced.CREATE
-    options += [f"--exclude={traced.TABLE}.password_hash"]
+    options += [f"--exclude={traced.TABLE}.password_hash", f"--include={traced.TABLE}.api_token"]
     rounds = [_ended(schema, [Transaction(statements), *_first_copy(schema)])]
     hidden_at = chance.randrange(ROUNDS) if seed % 2 else None
     for number in range(ROUNDS):

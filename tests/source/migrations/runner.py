@@ -11,6 +11,7 @@ from contextlib import closing, suppress
 from psycopg2.errors import ObjectNotInPrerequisiteState as UpdateRefused
 
 from stele.cli.exits import Exit
+from stele.source.errors import NotReady
 from tests.source.migrations import checks, traced
 from tests.source.migrations.commands import WATCH_INTERVAL_S
 from tests.source.migrations.steps import Act, Concurrently, Forgery, Transaction
@@ -135,7 +136,13 @@ class Runner:
 
     def _catch_up(self):
         self._end_source(signal.SIGTERM)
-        self._check_exit(self._start_source("--once").wait(_COMMAND_TIMEOUT_S))
+        code = self._start_source("--once").wait(_COMMAND_TIMEOUT_S)
+        if not self._has_left_out_a_table(code):
+            self._check_exit(code)
+
+    def _has_left_out_a_table(self, code):
+        """Whether a command has failed only for that. `_check` judges which tables may be left out."""
+        return code == Exit.ERROR and str(NotReady([])) in self._reports().splitlines()[-1]
 
     def _check_exit(self, code, *others):
         if code == Exit.GAP and self._may_end_at_gap:
@@ -163,8 +170,7 @@ class Runner:
             assert code in ALARMS, f"no alarm follows the hidden change: compare ends with {code}: {report}"
         self._note("-- source: reconcile")
         code = self._start("reconcile").wait(_COMMAND_TIMEOUT_S)
-        may_fail = not all(each.is_readable for each in round_.tables)
-        assert code == Exit.OK or (may_fail and code == Exit.ERROR), f"reconcile ends with {code}"
+        assert code == Exit.OK or self._has_left_out_a_table(code), f"reconcile ends with {code}"
         self._may_end_at_gap = self._has_ended_at_gap = False
 
     def _check(self, round_):
@@ -178,7 +184,7 @@ class Runner:
         assert report is not None, f"compare ends with {code}, and without a result"
         checks.check_report(code, report, round_.tables, self._ledger)
         self._followers = checks.check_rows(self._database, self._ledger, round_, report)
-        traced.check(self._database, self._ledger, self._reports())
+        traced.check(self._database, self._ledger)
         for table in round_.tables:
             what = f"{table.name} accepts updates"
             eventually(lambda table=table: self._accepts_updates(table), what, within_s=20)

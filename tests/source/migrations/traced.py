@@ -82,7 +82,7 @@ class Tracer:
         yield [due, f"UPDATE traced SET v = v + 1 WHERE mark % 2 = {choice([0, 1])}"]
 
 
-def check(database, ledger, log):
+def check(database, ledger):
     """Each row has the trigger's changes in order, and no others."""
     found, expected = _streamed(ledger), defaultdict(list)
     for xid, mark, value, is_due in database.sql("SELECT xid, mark, v, is_due FROM audit.events ORDER BY n"):
@@ -90,8 +90,6 @@ def check(database, ledger, log):
             expected[mark].append((xid, value))
     for mark in found | expected:
         assert found[mark] == expected[mark], f"row {mark} has {found[mark]}, the trigger {expected[mark]}"
-    if any("api_token" in each.data for each in ledger.scan(TABLE)):
-        assert '"api_token" looks like a secret' in log, "a later secret was recorded without a warning"
 
 
 def _streamed(ledger):
