@@ -15,6 +15,7 @@ from bench.common.connection import expect
 from bench.common.nodes import documents_in
 from bench.common.rounds import rest
 from bench.integrations.rates import BULK, Plan, Rates
+from stele.common.files import write_private
 from stele.format.times import format_time
 from stele.receiver.json_records import json_records
 from stele.receiver.otlp_encodings import Protobuf
@@ -28,6 +29,7 @@ _CONTENT_TYPES = {"json": "application/x-ndjson", "otlp": Protobuf.content_type}
 
 async def measure(cluster: Cluster, plan: Plan) -> AsyncIterator[Rates]:
     numbers, step = range(plan.rows), limits.LOGS_BATCH_RECORDS
+    write_private(secret := cluster.folder / "key-secret", b"the secret of a benchmark")
     for form, encode in (("json", _json_lines), ("otlp", _otlp)):
         bodies = [encode(numbers[start : start + step]) for start in numbers[::step]]
         source, loaded, received = cluster.folder / f"{form}.ndjson", f"{form}-loaded", f"{form}-received"
@@ -38,7 +40,7 @@ async def measure(cluster: Cluster, plan: Plan) -> AsyncIterator[Rates]:
             await cluster.client.create_ledger(name)
             await cluster.client.ledger(name).create_table("events", write_once=True)
         bulk_s = await cluster.timed("bulk", loaded, "events", source)
-        async with cluster.gateway("logs", received) as address:
+        async with cluster.gateway("logs", received, f"--key-secret-file={secret}") as address:
             await rest([cluster])
             remaining, began_s = iter(bodies), perf_counter()
             await asyncio.gather(*(_send(address, form, remaining) for _ in range(limits.LOGS_SENDERS)))

@@ -285,7 +285,7 @@ def test_the_gateway_has_tls_and_no_token_and_does_not_count_as_a_node(helm):
 
 
 def test_each_receiver_has_its_own_service_with_tls_and_is_scraped(helm):
-    other = ("receivers.web.args={web}", "receivers.web.tlsSecret=web")
+    other = ("receivers.web.args={web}", "receivers.web.tlsSecret=web", "receivers.web.keySecret=web")
     objects, name = (
         render(helm, "monitoring.enabled=true", *POSTGRES, *RECEIVER, *other),
         "bank-receiver-audit",
@@ -307,8 +307,9 @@ def test_each_receiver_has_its_own_service_with_tls_and_is_scraped(helm):
         ("key_secret_file", "keys"),
     ):
         assert volume_of(pod, given[option])["secret"]["secretName"] == secret
-    with pytest.raises(subprocess.CalledProcessError):
-        render(helm, RECEIVER[0])
+    for secret in RECEIVER[1:]:
+        with pytest.raises(subprocess.CalledProcessError):
+            render(helm, RECEIVER[0], secret)
 
 
 def test_the_alerts_find_the_cluster_of_each_job(helm):

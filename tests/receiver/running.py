@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 from stele.client import BlockingClient, BlockingLedger
+from stele.common.files import write_private
 from tests.forks import STELE, Forked, template_of
 from tests.ports import free_port
 from tests.waiting import eventually
@@ -36,10 +37,16 @@ class RunningReceiver:
         return {row.key: row.data for row in self.ledger.scan("events")}
 
 
+def key_secret_option(folder):
+    """The option that every receiver needs, with a new file in `folder`."""
+    write_private(folder / "key-secret", b"the secret of all tests")
+    return f"--key-secret-file={folder / 'key-secret'}"
+
+
 @contextmanager
 def running_receiver(cluster, folder, *options):
     name, port, log = f"logs{secrets.token_hex(4)}", free_port(), folder / "receiver.log"
-    command = ["gateway", "logs", name, *options]
+    command = ["gateway", "logs", name, key_secret_option(folder), *options]
     command += ["--listen", f"127.0.0.1:{port}", "--endpoints", ",".join(cluster.endpoints)]
     with BlockingClient(cluster.endpoints, token=cluster.token) as admin:
         admin.create_ledger(name)

@@ -15,6 +15,7 @@ from opentelemetry.proto.logs.v1.logs_pb2 import LogsData
 
 from stele.client import Client
 from stele.receiver import limits
+from tests.receiver.running import key_secret_option
 
 pytestmark = [
     pytest.mark.system,
@@ -26,10 +27,11 @@ SENDERS = 100
 
 
 @pytest.fixture
-def url(stele_endpoint, stele_ledger_name):
+def url(stele_endpoint, stele_ledger_name, tmp_path):
     """A receiver on an inherited socket. It must stay within its memory, and end on SIGTERM."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         options = ["--listen", f"fd://{listener.fileno()}", "--endpoints", stele_endpoint]
+        options.append(key_secret_option(tmp_path))
         command = [sys.executable, "-m", "stele.cli", "gateway", "logs", stele_ledger_name, *options]
         with subprocess.Popen(command, pass_fds=[listener.fileno()]) as process:
             try:

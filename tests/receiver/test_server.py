@@ -25,6 +25,7 @@ from stele.receiver.records import KeyRules
 from stele.receiver.server import Receiver
 from stele.receiver.writing import Writing
 from stele.runner.listening import TlsMissing
+from tests.commands import stele
 
 pytestmark = pytest.mark.system
 
@@ -77,12 +78,14 @@ async def status_of(reader):
 
 
 @asynccontextmanager
-async def receiving(cluster, name, *, is_series=False, address=("127.0.0.1", 0), trusted=None, **options):
+async def receiving(
+    cluster, name, *, is_series=False, address=("127.0.0.1", 0), trusted=None, secret=b"s" * 16, **options
+):
     def client_of(token):
         return Client(cluster.endpoints, token=token, batch_writes=False)
 
     receiver = Receiver(
-        Destination(client_of, name, "events", is_series=is_series), KeyRules("id"), **options
+        Destination(client_of, name, "events", is_series=is_series), KeyRules("id", secret=secret), **options
     )
     listener = await receiver.listen(address)
     port, serving = listener.sockets[0].getsockname()[1], asyncio.create_task(receiver.serve(listener))
@@ -119,6 +122,43 @@ async def token_with(admin, role, ledger, table=None):
     principal = f"sender{secrets.token_hex(4)}"
     await admin.add_grant(principal, role, ledger=ledger, table=table)
     return await admin.create_token(principal, datetime.now(UTC) + timedelta(days=1))
+
+
+def test_the_command_needs_a_key_secret():
+    refused = stele("gateway", "logs", "audit", "--listen", "nowhere")
+    assert (refused.code, "--key-secret-file" in refused.err) == (2, True)
+
+
+@pytest.mark.parametrize("form", ["id", "former time", "raw", "attachment", "OTLP with id", "OTLP"])
+async def test_records_without_a_key_secret_neither_repeat_nor_return(cluster, admin, ledger, sender, form):
+    def request(*numbers):
+        if form.startswith("OTLP"):
+            uid = [{"key": "id", "value": {"intValue": "1"}}] if form == "OTLP with id" else []
+            records = [{"timeUnixNano": str(18 * 10**17 + each), "attributes": uid} for each in numbers]
+            body = lines({"resourceLogs": [{"scopeLogs": [{"logRecords": records}]}]})
+            return body, "/v1/logs", {"Content-Type": "application/json"}
+        more = {
+            "former time": {"time": "2026-10-01 10:00:00 GMT"},
+            "raw": {"_raw": 1},
+            "attachment": {"note": "x" * (1 << 20)},
+        }
+        return (lines(*({"id": each, **more.get(form, {})} for each in numbers)),)
+
+    async with receiving(cluster, ledger.name, secret=None) as plain:
+        assert await plain.post(*request(1, 2)) == 200
+    erased, kept = await documents(ledger)
+    await ledger.erase("events", erased.key, "all", reason="asked")
+    token = await token_with(admin, "writer", ledger.name)
+    for numbers in (1, 2), (3,), (3,):
+        assert await sender.post(*request(*numbers), token=token) == 200
+    keys = {each.key for each in await documents(ledger)}
+    assert (len(keys), kept.key in keys, erased.key in keys) == (2, True, False)
+
+
+async def test_a_request_may_have_more_former_keys_than_a_transaction(sender, ledger):
+    records = [{"id": each, "time": "2026-10-01 10:00:00 GMT"} for each in range(400)]
+    assert await sender.post(lines(*records)) == 200
+    assert len(await documents(ledger)) == len(records)
 
 
 async def test_repeats_are_stored_once_and_erased_records_stay_erased(sender, ledger):

@@ -25,6 +25,7 @@ from stele.period.rotation import rotate
 from tests.cluster.members import Members
 from tests.forks import stele_command
 from tests.ports import free_port
+from tests.receiver.running import key_secret_option
 from tests.required import lacking
 from tests.waiting import eventually
 
@@ -49,7 +50,14 @@ class Receiver:
         self.start()
 
     def start(self):
-        command = [*stele_command(), "gateway", "logs", SERIES, "--series"]
+        command = [
+            *stele_command(),
+            "gateway",
+            "logs",
+            SERIES,
+            "--series",
+            key_secret_option(self._log.parent),
+        ]
         command += ["--id-field", "id", "--listen", f"127.0.0.1:{self.port}", "--endpoints", self._endpoints]
         with self._log.open("wb") as log:
             self._process = subprocess.Popen(command, stderr=log)

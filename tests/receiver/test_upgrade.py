@@ -9,6 +9,7 @@ import pytest
 
 from stele.client import Client
 from tests.forks import environment_of
+from tests.receiver.running import key_secret_option
 from tests.receiver.test_process import post
 from tests.releases import V0_4, tree_of
 
@@ -36,7 +37,7 @@ def receiver(tree, *options):
                 process.kill()
 
 
-async def test_a_retry_across_the_upgrade_is_stored_once(stele_endpoint, stele_ledger_name):
+async def test_a_retry_across_the_upgrade_is_stored_once(stele_endpoint, stele_ledger_name, tmp_path):
     times = [b"2026-10-01 10:00:00" + zone for zone in (b"Z", b" GMT", b"", b" CEST")]
     values = [b"1", b'1,"v":2', rb'"\ud83d"', b'"\xe9"']
     pairs = [(time, value) for time in times for value in values] + [(times[1], b'"%b"' % (b"x" * (1 << 20)))]
@@ -44,6 +45,7 @@ async def test_a_retry_across_the_upgrade_is_stored_once(stele_endpoint, stele_l
     joined = b'{"id":"joined","n":1}{"id":"joined","n":2}'
     options = stele_ledger_name, "--endpoints", stele_endpoint, "--id-field", "id", "--time-field", "at"
     added = "--time-field", "ts", "--time-zone", "Europe/Berlin", "--records-field", "items"
+    added += (key_secret_option(tmp_path),)
     async with Client(stele_endpoint) as client:
         ledger = client.ledger(stele_ledger_name)
 

@@ -19,6 +19,7 @@ import psycopg
 from chaos.lab.access import TOKEN
 from tests.forks import environment_of
 from tests.ports import free_port
+from tests.receiver.running import key_secret_option
 from tests.releases.writing import wait_for_more
 from tests.waiting import HANG_S, eventually
 
@@ -186,7 +187,8 @@ class Shipper:
 def receiver(tree, series):
     """Yield a log receiver, and the shipper that writes through it."""
     address = f"127.0.0.1:{free_port()}"
-    service = Service("gateway", "logs", series, "--series", "--id-field", "id", "--listen", address)
+    options = "--series", "--id-field", "id", "--listen", address, key_secret_option(Path.cwd())
+    service = Service("gateway", "logs", series, *options)
     with service.running(tree), Shipper(address).running() as shipper:
         yield service, shipper
 

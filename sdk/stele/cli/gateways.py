@@ -192,7 +192,7 @@ def logs(
     records_field
         The field with the array of records in a wrapped batch, such as items. It can be repeated.
     key_secret_file
-        A secret for the hashes in keys. Without it, a key confirms a guess of an erased record.
+        Required. A private file with a secret for the hashes in keys, the same for all receivers.
     tls_certificate_file
         PEM file of the receiver's certificate.
     tls_key_file
@@ -227,7 +227,11 @@ def logs(
         raise UsageError(
             f"--time-zone {time_zone!r} is unknown: give a name such as Europe/Berlin"
         ) from error
-    secret = read_key_secret(key_secret_file)
+    if (secret := read_key_secret(key_secret_file)) is None:
+        raise UsageError(
+            "give --key-secret-file, so that no key confirms a guess of an erased record. Create the file "
+            "once, for all receivers: (umask 077; set -C; openssl rand -hex 32 > secret)"
+        )
     rules = KeyRules(id_field, tuple(time_field or TIME_FIELDS), secret, zone, tuple(records_field or ()))
     connection = Connection(endpoints=endpoints, local=local, ca_file=ca_file)
     cluster_tls = connection.tls()

@@ -1,4 +1,4 @@
-"""The secret with which a source hashes keys."""
+"""The secret with which a source or a receiver hashes keys."""
 
 from __future__ import annotations
 

@@ -49,13 +49,14 @@ def _record(
     if document is None or len(document) > DOCUMENT_SIZE_BYTES_MAX:
         readable = form or readable_fields(text)
         time = time or rules.time_in(readable)
-    if has_id or (readable and rules.has_id(readable)):
-        key = rules.key_by_content(time, document or text)
+    if has_id:
+        keys = rules.keys_by_content(document or text, time, rules.former_time_in(fields))
+    elif readable and rules.has_id(readable):
+        keys = rules.keys_by_content(document or text, time)
     else:
-        key = key_by_position(time or arrived.time, arrived.batch_id, position)
-    record = record_of(key, document, text, readable)
-    if has_id and (former_time := rules.former_time_in(fields)) != time:
-        record.former_key = rules.key_by_content(former_time, document or text)
+        keys = [key_by_position(time or arrived.time, arrived.batch_id, position)]
+    record = record_of(keys[0], document, text, readable)
+    record.former_keys = tuple(keys[1:])
     if time is None:
         has_time = any(field_of(readable or fields, path) is not None for path in rules.time_fields)
         record.warning = "time-unreadable" if has_time else "time-missing"

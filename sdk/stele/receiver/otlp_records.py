@@ -39,7 +39,7 @@ _MILLISECOND_NS = 1_000_000
 
 def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[Record]:
     """Split the body at once, and decode each record when it is needed. Raises Refusal."""
-    resources, digest, arrived = encoding.split(body), rules.digest(body), Arrival()
+    resources, digests, arrived = encoding.split(body), rules.digests(body), Arrival()
     spans_time = _spans_time(encoding)
 
     def record(
@@ -56,16 +56,17 @@ def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[R
         time = next(filter(None, map(time_of, times_ns)), None)
         attributes = fields.get("attributes")
         if field_of(attributes, UID_FIELD) or rules.has_id(attributes) or rules.has_id(fields):
-            key = rules.key_by_content(time, source)
+            keys = rules.keys_by_content(source, time)
         elif time is not None and (spans_time or any(time_ns % _MILLISECOND_NS for time_ns in times_ns)):
-            key = key_by_position(time, digest, position)
+            keys = [key_by_position(time, digest, position) for digest in digests]
         else:
             # Separate requests can be equal: JavaScript's clock gives many events the same millisecond.
-            key = key_by_position(time or arrived.time, arrived.batch_id, position)
+            keys = [key_by_position(time or arrived.time, arrived.batch_id, position)]
         if document is None or len(document) > DOCUMENT_SIZE_BYTES_MAX or isinstance(attributes, list):
-            stored = record_of(key, None, source, _readable(encoding, resource, scope, encoded))
+            stored = record_of(keys[0], None, source, _readable(encoding, resource, scope, encoded))
         else:
-            stored = record_of(key, document, source)
+            stored = record_of(keys[0], document, source)
+        stored.former_keys = tuple(keys[1:])
         if time is None:
             stored.warning = "time-unreadable" if any(times_ns) else "time-missing"
         return stored

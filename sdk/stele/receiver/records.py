@@ -51,8 +51,8 @@ class Record(msgspec.Struct, gc=False):
     form: Literal["document", "partial", "raw", "attachment"]
     document: bytes
     source: bytes
-    former_key: str | None = None
-    """The key under which version 0.4.0 may have stored the record, if it differs from `key`."""
+    former_keys: tuple[str, ...] = ()
+    """The keys under which earlier releases may have stored the record."""
     warning: str | None = None
     batch_field: str | None = None
 
@@ -163,17 +163,22 @@ class KeyRules:
                 return time
         return None
 
-    def digest(self, content: bytes) -> str:
-        if self.secret is None:
-            return hashlib.sha256(content).digest()[:_DIGEST_SIZE_BYTES].hex()
-        return hmac.digest(self.secret, content, "sha256")[:_DIGEST_SIZE_BYTES].hex()
+    def digests(self, content: bytes) -> list[str]:
+        """The hash for a new key, and then the hash that a receiver without a secret has used."""
+        hashes = [hashlib.sha256(content).digest()]
+        if self.secret is not None:
+            hashes.insert(0, hmac.digest(self.secret, content, "sha256"))
+        return [each[:_DIGEST_SIZE_BYTES].hex() for each in hashes]
 
-    def key_by_content(self, time: datetime | None, content: bytes) -> str:
-        """Derive a document key from a log record's time and content hash.
+    def keys_by_content(self, content: bytes, *times: datetime | None) -> list[str]:
+        """Derive a record's key, and then its former keys, from its content and the readings of its time.
 
         Used for records that contain an id: only then does equal content imply a duplicate.
         """
-        return (UNTIMED_PREFIX if time is None else time_prefix(time) + "-") + self.digest(content)
+        prefixes = dict.fromkeys(
+            UNTIMED_PREFIX if time is None else time_prefix(time) + "-" for time in times
+        )
+        return [prefix + digest for digest in self.digests(content) for prefix in prefixes]
 
 
 def key_by_position(time: datetime, batch_id: str, position: int) -> str:

@@ -49,14 +49,19 @@ class Writing:
 
     async def store(self, records: Iterator[Record]) -> None:
         """Return when all records are committed."""
-        size_bytes, pause_at_s = 0, time.monotonic() + limits.DECODE_SLICE_S
+        size_bytes, former_keys, pause_at_s = 0, 0, time.monotonic() + limits.DECODE_SLICE_S
         for record in records:
+            if (
+                size_bytes >= limits.CHUNK_SIZE_BYTES
+                or len(self._pending) >= limits.CHUNK_RECORDS_MAX
+                or former_keys + len(record.former_keys) > limits.CHUNK_FORMER_KEYS_MAX
+            ):
+                await self._store_chunk()
+                size_bytes = former_keys = 0
             if self._pending.setdefault(record.key, record) is not record:
                 self._metrics.records.labels("duplicate").inc()
             size_bytes += max(len(record.document), len(record.source))
-            if size_bytes >= limits.CHUNK_SIZE_BYTES or len(self._pending) >= limits.CHUNK_RECORDS_MAX:
-                await self._store_chunk()
-                size_bytes = 0
+            former_keys += len(record.former_keys)
             if time.monotonic() > pause_at_s:
                 await asyncio.sleep(0)
                 pause_at_s = time.monotonic() + limits.DECODE_SLICE_S
@@ -76,7 +81,7 @@ class Writing:
                     raise
 
     async def _write(self, ledger: Ledger) -> None:
-        if any(record.former_key for record in self._pending.values()):
+        if any(record.former_keys for record in self._pending.values()):
             self._created_seq = (await ledger.table(self._table)).created_seq
         if together := [record for record in self._pending.values() if record.form != "attachment"]:
             try:
@@ -100,14 +105,14 @@ class Writing:
                 await self._attach(ledger, next(iter(self._pending.values())))
 
     async def _attach(self, ledger: Ledger, record: Record) -> None:
-        if record.former_key:
-            # An upload takes no conditions, and a writer may not read. Of these two conditions, one fails.
+        if record.former_keys:
+            # An upload takes no conditions, and a writer may not read. One of these conditions fails.
             write = self._transaction([record])
-            conditions = [*write.conditions, VersionIs(self._table, record.former_key, 1)]
+            conditions = [*write.conditions, VersionIs(self._table, record.former_keys[0], 1)]
             try:
                 await ledger.write(write.operations, conditions=conditions, read_seq=write.read_seq)
-            except ConditionFailed as error:
-                if _is_duplicate(error):
+            except SteleError as error:
+                if _is_duplicate(error) or not isinstance(error, ConditionFailed):
                     self._settle(record, error)
                     return
         try:
@@ -158,7 +163,7 @@ class Writing:
         ):
             fields = _without_refused(record.document, error) if record.form == "document" else None
             self._pending[record.key] = record_of(record.key, None, record.source, fields)
-            self._pending[record.key].former_key = record.former_key
+            self._pending[record.key].former_keys = record.former_keys
         else:
             raise TryLater(
                 f"the rules of table {self._table!r} refuse a record even in its raw form ({error.slug}): "
@@ -168,11 +173,11 @@ class Writing:
     def _transaction(self, records: list[Record]) -> Write:
         """Build a transaction that stores the records.
 
-        Version 0.4.0 gave some records a different key, `former_key`. To prevent duplicates, the transaction
-        fails if such a key was written at any time since the table's creation, even if it was erased.
+        To prevent duplicates, the transaction fails if one of the records' former keys was written at any
+        time since the table's creation, even if it was erased.
         """
         puts = [Put(self._table, record.key, msgspec.Raw(record.document)) for record in records]
-        unused = [Unchanged(self._table, record.former_key) for record in records if record.former_key]
+        unused = [Unchanged(self._table, key) for record in records for key in record.former_keys]
         return Write(puts, unused, self._created_seq if unused else None)
 
 

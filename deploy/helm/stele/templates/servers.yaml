@@ -113,6 +113,7 @@ spec:
 {{- end }}
 {{- range $name, $receiver := .Values.receivers }}
 {{- $_ := required "a receiver needs args" $receiver.args }}
+{{- $_ := required "a receiver needs a keySecret" $receiver.keySecret }}
 {{- include "stele.server" (dict
       "root" $ "kind" "receiver" "name" (printf "receiver-%s" $name) "instance" $name "values" $receiver
       "command" "logs" "port" 4318 "variables" "STELE_RECEIVER" "resources" $.Values.receiverResources) }}
