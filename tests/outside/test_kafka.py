@@ -304,7 +304,7 @@ def test_compaction_removes_erased_contents_and_keeps_current_documents(site):
     assert [each["type"] for each in site.events() if each["data"]["key"] == "erased"] == ["document.erased"]
 
 
-def test_an_erasure_is_sent_with_a_warning_if_the_sink_may_not_read_the_topics_settings(site, caplog):
+def test_the_current_document_follows_an_erasure_if_the_topics_settings_are_unknown(site):
     site.broker.create_topic(site.topic)
     site.allow(AclOperation.WRITE)
     site.log_in()
@@ -312,6 +312,5 @@ def test_an_erasure_is_sent_with_a_warning_if_the_sink_may_not_read_the_topics_s
         site.ledger.put("orders", "k", {"number": number})
     site.ledger.erase("orders", "k", [0], reason="asked")
     site.sink()
-    assert "allow DescribeConfigs" in caplog.text
-    assert [each["data"].get("versions") for each in site.events()] == [None, None, None, [[0, 0]]]
+    assert [each["data"].get("versions") for each in site.events()] == [None, None, None, [[0, 0]], None]
     site.check()

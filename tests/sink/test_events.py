@@ -257,11 +257,14 @@ def test_no_event_overtakes_a_refused_one_on_a_partition_that_has_acknowledged_n
     assert key not in last_events(brokers)
 
 
+@pytest.mark.parametrize(
+    "lasting", ["MSG_SIZE_TOO_LARGE", "CLUSTER_AUTHORIZATION_FAILED", "UNSUPPORTED_FOR_MESSAGE_FORMAT"]
+)
 def test_a_lasting_refusal_stops_the_sink_although_another_failure_precedes_it(
-    books, brokers, tmp_path, monkeypatch
+    books, brokers, tmp_path, monkeypatch, lasting
 ):
     def refuse(_, topic, value, key, *, headers, on_delivery):
-        code = KafkaError.MSG_SIZE_TOO_LARGE if key.endswith(b"/k") else KafkaError._PURGE_QUEUE
+        code = getattr(KafkaError, lasting) if key.endswith(b"/k") else KafkaError._PURGE_QUEUE
         on_delivery(KafkaError(code), None)
 
     books.put("postings", "k", {})
@@ -290,7 +293,7 @@ def last_events(brokers):
 
 @pytest.mark.parametrize("policy", ["compact", "compact,delete", "delete", None])
 def test_the_current_document_follows_an_erasure_on_a_compacted_topic(
-    books, brokers, tmp_path, monkeypatch, caplog, policy
+    books, brokers, tmp_path, monkeypatch, policy
 ):
     if policy:  # The mock cluster does not describe topics.
         describe_as(monkeypatch, policy)
@@ -304,27 +307,26 @@ def test_the_current_document_follows_an_erasure_on_a_compacted_topic(
     assert to_kafka(books, brokers, tmp_path) == 0
     events = [json.loads(each.value()) for each in consumed(brokers)]
     repeated = [each for number, each in enumerate(events) if each in events[:number]]
-    if "compact" in (policy or ""):
+    if policy != "delete":
         assert repeated == [each for each in events if each["data"]["key"] == "kept"][-1:]
         assert repeated[0]["data"]["version"] == 1
     else:
         assert not repeated
-    assert ("DescribeConfigs" in caplog.text) == (policy is None)
 
 
 @pytest.mark.parametrize(
-    ("answers", "kept", "warnings"),
+    ("answers", "kept"),
     [
-        ([KafkaError._TIMED_OUT, KafkaError._TRANSPORT, "compact"], "ab", 0),
-        ([KafkaError.TOPIC_AUTHORIZATION_FAILED, "compact"], "b", 1),
-        (["compact", KafkaError.NOT_CONTROLLER], "ab", 0),
-        ([KafkaError._UNSUPPORTED_FEATURE], "", 1),
-        ([KafkaError._TIMED_OUT], "", 1),
+        ([KafkaError._TIMED_OUT, KafkaError._TRANSPORT, "delete"], ""),
+        ([KafkaError.TOPIC_AUTHORIZATION_FAILED, "delete"], "a"),
+        (["delete", KafkaError.NOT_CONTROLLER], ""),
+        ([KafkaError._UNSUPPORTED_FEATURE], "ab"),
+        ([KafkaError._TIMED_OUT], "ab"),
     ],
     ids=["late", "allowed later", "no controller for now", "unsupported", "never answered"],
 )
 def test_a_failed_request_for_the_topics_settings_neither_lasts_nor_stops_the_sink(
-    books, brokers, tmp_path, monkeypatch, caplog, answers, kept, warnings
+    books, brokers, tmp_path, monkeypatch, answers, kept
 ):
     describe_as(monkeypatch, *answers)
     monkeypatch.setattr(KafkaDestination, "batch_size_bytes", 1)
@@ -334,21 +336,12 @@ def test_a_failed_request_for_the_topics_settings_neither_lasts_nor_stops_the_si
         books.erase("postings", key, [0], reason="asked")
     assert to_kafka(books, brokers, tmp_path, "", "--timeout-s", 2) == 0
     assert {key for key in "ab" if "document" in last_events(brokers)[key]} == set(kept)
-    assert caplog.text.count("allow DescribeConfigs, and send all events again") == warnings
-    describe_as(monkeypatch, "compact")
-    (tmp_path / "position").unlink()
-    assert to_kafka(books, brokers, tmp_path) == 0
-    assert [last_events(brokers)[key].get("version") for key in "ab"] == [1, 1]
 
 
 @pytest.mark.parametrize("earlier", ["compact", "delete", "delete, no erasure", "0.6.0"])
-def test_the_sink_warns_of_compaction_that_follows_an_erasure(
-    books, brokers, tmp_path, monkeypatch, caplog, earlier
-):
-    def warns():
-        caplog.clear()
-        assert to_kafka(books, brokers, tmp_path) == 0
-        return "delete its position file" in caplog.text
+def test_the_sink_stops_at_compaction_that_follows_an_erasure(books, brokers, tmp_path, monkeypatch, earlier):
+    def stops():
+        return {0: False, 4: True}[to_kafka(books, brokers, tmp_path)]
 
     position = tmp_path / "position"
     describe_as(monkeypatch, earlier)
@@ -356,22 +349,22 @@ def test_the_sink_warns_of_compaction_that_follows_an_erasure(
         books.put("postings", "a", {})
     if earlier != "delete, no erasure":
         books.erase("postings", "a", [0], reason="asked")
-    assert not warns()
-    assert not warns()
+    assert not stops()
+    assert not stops()
     if earlier == "0.6.0":
         saved = json.loads(position.read_text())
         del saved["has_bare_erasure"]
         position.write_text(json.dumps(saved))
     describe_as(monkeypatch, "compact")
-    assert [warns(), warns()] == 2 * [earlier in ("delete", "0.6.0")]
+    assert [stops(), stops()] == 2 * [earlier in ("delete", "0.6.0")]
     position.unlink()
-    assert [warns(), warns()] == [False, False]
+    assert [stops(), stops()] == [False, False]
     assert last_events(brokers)["a"]["version"] == 1
 
 
 @pytest.mark.parametrize("erases_later", [False, True])
-def test_a_position_of_060_causes_no_warning_before_the_first_erasure(
-    books, brokers, tmp_path, monkeypatch, caplog, erases_later
+def test_a_position_of_060_continues_before_the_first_erasure(
+    books, brokers, tmp_path, monkeypatch, erases_later
 ):
     describe_as(monkeypatch, "compact")
     for _ in range(2):
@@ -385,13 +378,10 @@ def test_a_position_of_060_causes_no_warning_before_the_first_erasure(
         books.erase("postings", "a", [0], reason="asked")
     for _ in range(2):
         assert to_kafka(books, brokers, tmp_path) == 0
-    assert "position file" not in caplog.text
     assert last_events(brokers)["a"]["version"] == 1
 
 
-def test_an_erasure_in_an_interrupted_batch_of_060_causes_the_warning(
-    books, brokers, tmp_path, monkeypatch, caplog
-):
+def test_an_erasure_in_an_interrupted_batch_of_060_stops_the_sink(books, brokers, tmp_path, monkeypatch):
     describe_as(monkeypatch, "compact")
     position = tmp_path / "position"
     for _ in range(2):
@@ -402,8 +392,7 @@ def test_an_erasure_in_an_interrupted_batch_of_060_causes_the_warning(
     assert to_kafka(books, brokers, tmp_path) == 0
     del saved["has_bare_erasure"]
     position.write_text(json.dumps(saved | {"begun": json.loads(position.read_text())["position"]}))
-    assert to_kafka(books, brokers, tmp_path) == 0
-    assert "delete its position file" in caplog.text
+    assert to_kafka(books, brokers, tmp_path) == 4
 
 
 def test_erasures_read_a_block_once_and_repeat_only_their_documents(books, brokers, tmp_path, monkeypatch):

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from stele.sink.delta.folders import S3Folder
 from tests.commands import stele
 from tests.minio import minio_server
 from tests.node.qldb.journals import use_account
@@ -91,8 +92,11 @@ def test_prune_warns_exactly_if_the_bucket_keeps_backups(states, s3, books, tmp_
 
 
 @VERSIONING
-def test_the_sink_warns_exactly_if_the_bucket_keeps_erased_contents(states, s3, books, caplog):
-    lake = f"s3://{s3.bucket}/lake"
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_no_version_keeps_erased_contents(states, s3, books, is_upgraded, monkeypatch):
+    lake, delete = f"s3://{s3.bucket}/our lake", S3Folder.delete
+    if is_upgraded:  # Earlier releases have left the versions.
+        monkeypatch.setattr(S3Folder, "delete", lambda *both, has_versions: delete(*both, has_versions=False))
     for number, state in enumerate(states):
         if state:
             s3.set_versioning(state)
@@ -101,16 +105,29 @@ def test_the_sink_warns_exactly_if_the_bucket_keeps_erased_contents(states, s3, 
     books.put("postings", "k", {"amount": 7})
     books.erase("postings", "k", [0, 1, 2], reason="asked")
     sink(books, lake)
-    books.put("postings", "other", {"amount": 8})
-    caplog.clear()
-    sink(books, lake)
+    assert differences(books, lake).keys() == ({"extra"} if is_upgraded and any(states) else set())
+    monkeypatch.setattr(S3Folder, "delete", delete)
+    if is_upgraded:
+        sink(books, lake)
 
-    assert rows(f"{lake}/postings-1/current", "_key", "amount") == [("k", 7), ("other", 8)]
-    assert not differences(books, lake)
     assert not has_secret(s3, is_current=True)
-    assert has_secret(s3, is_current=False) == any(states)
-    assert caplog.text.count(WARNING) == any(states)
-    assert (WARNING in run("sink", "compare", books.name, lake).err) == any(states)
+    assert not has_secret(s3, is_current=False)
+    assert rows(f"{lake}/postings-1/current", "_key", "amount") == [("k", 7)]
+    assert not differences(books, lake)
+
+
+def test_a_sink_stops_until_it_may_delete_versions(s3, books, monkeypatch):
+    lake, right = f"s3://{s3.bucket}/lake", "s3:DeleteObjectVersion"
+    s3.set_versioning("Enabled")
+    books.put("postings", "k", {"note": "SECRET"})
+    sink(books, lake)
+    books.erase("postings", "k", "all", reason="asked")
+    use_account(monkeypatch, s3.account("keeper", ("Deny", right, "*")))
+    assert right in sink(books, lake, code=4).err
+    use_account(monkeypatch, s3)
+    sink(books, lake)
+    assert not any(holds(content, "SECRET") for content in s3.contents().values())
+    assert not differences(books, lake)
 
 
 def test_backups_need_no_right_to_delete(s3, appender, books, tmp_path, monkeypatch):

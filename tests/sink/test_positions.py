@@ -13,7 +13,6 @@ from node.upkeep.recovery import recover
 from stele.client import BlockingClient, Client, TrustPolicy
 from stele.sink.consumer import Sink
 from stele.sink.delta.destination import DeltaDestination
-from stele.sink.delta.folders import Directory
 from stele.sink.errors import DestinationRefused
 from tests.commands import stele
 from tests.node.served import ServedNode
@@ -77,40 +76,45 @@ def test_the_advice_after_a_restore_skips_no_event(hook, tmp_path):
     assert keys(hook) == ["sent", "unsent"]
 
 
-def test_a_new_address_continues_and_claims_only_its_own_blocks(books, hook, caplog):
+def test_a_position_serves_another_address_only_if_that_is_confirmed(books, hook):
     assert "blocks 0 to 1" in hook.run(books, "a?hidden")
-    assert "caught up" not in hook.run(books, "b?hidden", "--from", 0)
-    assert "another destination" in caplog.text
-    assert "--from" in caplog.text
     books.put("postings", "first", {})
-    with patch.object(hook, "status_of", lambda _: 410):
-        hook.run(books, "typo", code=4)
-    assert "blocks 0 to 2" in hook.run(books, "a?hidden")
-    books.put("postings", "second", {})
-    for _ in range(2):
-        assert "blocks 3 to 3" in hook.run(books, "b?hidden")
-    assert "caught up" not in hook.run(books, "a?hidden")
+    for options in ("--from", 0), ():
+        refusal = hook.run(books, "b?hidden", *options, code=4)
+    assert not keys(hook)
     hook.run(books, "b?hidden", "--table", "postings", code=4)
-    assert keys(hook) == ["first", "second"]
-    assert "hidden" not in hook.position.read_text() + caplog.text
+    for options in re.findall(r"(--from) (\d+)", refusal) * 2 + [()]:
+        assert "blocks 2 to 2" in hook.run(books, "b?hidden", *options)
+    assert keys(hook) == ["first"]
+    assert "hidden" not in hook.position.read_text() + refusal
 
 
-def test_another_topic_has_not_caught_up(books, tmp_path):
+def test_a_position_refuses_a_first_block_that_it_has_not_delivered(books, hook):
+    for key in "ab":
+        books.put("postings", key, {})
+    for first_seq, code in (3, 0), (3, 0), (2, 4), (9, 4):
+        hook.run(books, "a", "--from", first_seq, code=code)
+    assert keys(hook) == ["b"]
+    hook.position.unlink()
+    hook.run(books, "a", "--from", 2)
+    assert keys(hook) == ["a", "b", "b"]
+
+
+def test_another_topic_needs_its_own_position(books, tmp_path):
     with mock_brokers() as brokers:
-        options = "--brokers", brokers, "--once", "--position-file", tmp_path / "position"
-        for topic in ("events", "other", "events"):
+        for topic, file, code in ("events", "a", 0), ("other", "a", 4), ("other", "b", 0), ("events", "a", 0):
+            options = "--brokers", brokers, "--once", "--position-file", tmp_path / file
             done = stele("sink", "kafka", books.name, topic, *options)
-            assert (done.code, "caught up" in done.err) == (0, topic == "events")
+            assert (done.code, "blocks 0 to 1" in done.err) == (code, code == 0)
 
 
-def test_a_position_file_without_a_destination_continues(books, hook, caplog):
+def test_a_position_file_without_a_destination_continues(books, hook):
     hook.run(books, "a")
     saved = json.loads(hook.position.read_text())
     hook.position.write_text(json.dumps({name: saved[name] for name in ("tables", "position", "begun")}))
     books.put("postings", "k", {})
     assert "blocks 2 to 2" in hook.run(books, "a")
     assert len(hook.events) == 2
-    assert "another destination" not in caplog.text
 
 
 def test_the_first_block_is_kept_although_nothing_was_sent(books, hook):
@@ -191,33 +195,22 @@ def test_a_compacted_table_is_updated_and_erased(books, lake, caplog):
     assert not differences(books, lake)
 
 
-def test_a_comparison_names_what_it_has_not_seen(books, lake, monkeypatch, caplog):
-    monkeypatch.setattr(Directory, "keeps_versions", lambda *_: True)
+def test_a_comparison_names_what_it_has_not_seen(books, lake):
     sink(books, lake, "--table", "postings")
-    assert caplog.text.count("versioning") == 1
     for key in "abc":
         books.put("postings", key, {})
     done = stele("sink", "compare", books.name, lake)
     assert done.code == 0
     assert 3 <= int(re.search(r"(\d+) later", done.err)[1]) <= books.info().size - 2  # Seals count, too.
-    for part in ("blocks 0 to 1", "only postings", "versioning"):
+    for part in ("blocks 0 to 1", "only postings"):
         assert part in done.err
 
 
-@pytest.mark.parametrize("run", range(3))
-def test_versioning_is_reported_after_its_suspension(books, lake, monkeypatch, caplog, run):
-    for number in range(3):
-        earlier = set(lake.rglob("*"))
-        books.put("postings", "k", {"amount": number})
+@pytest.mark.parametrize("exists", [False, True])
+def test_a_folder_is_private_until_its_owner_shares_it(books, lake, exists):
+    if exists:
+        lake.mkdir(0o755)
+    for mode in (0o700, 0o750):
         sink(books, lake)
-        if number == run:
-            versioned = set(lake.rglob("*")) - earlier
-            monkeypatch.setattr(
-                Directory, "keeps_versions", lambda folder, name, old=versioned: folder._path / name in old
-            )
-    books.put("postings", "k", {})
-    sink(books, lake)
-    caplog.clear()
-    sink(books, lake)
-    assert caplog.text.count("versioning") == 1
-    assert "versioning" in stele("sink", "compare", books.name, lake).err
+        assert lake.stat().st_mode & 0o777 == mode
+        lake.chmod(0o750)

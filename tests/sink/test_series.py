@@ -190,3 +190,10 @@ async def test_a_running_sink_stops_when_the_open_period_is_deleted(log, lake):
         delete(log, period)
         await eventually_async(running.done)
     assert isinstance(running.exception(), PeriodMissed)
+
+
+def test_only_the_top_folder_is_private(log, lake):
+    period = next_period(log, "ann")
+    sink(log, lake, "--series")
+    modes = [each.stat().st_mode & 0o777 for each in (lake, lake / period.name, lake / "lost_periods")]
+    assert modes == [0o700, modes[2], modes[2]]

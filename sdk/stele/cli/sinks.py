@@ -35,7 +35,7 @@ First = Annotated[
     Parameter(
         name="--from",
         validator=Number(gte=0),
-        help="The first block, if the position file is new; by default 0.",
+        help="The first block, if the position file is new; by default 0. It also confirms a new address.",
     ),
 ]
 
@@ -175,7 +175,6 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
         The directory or s3://bucket/folder of `stele sink delta`, or one period's folder in it.
     """
     with needing_extra("delta"):
-        from stele.sink.delta.checks import VERSIONING_WARNING
         from stele.sink.delta.compare import Comparison, compare
 
     async def compared() -> Comparison:
@@ -188,8 +187,6 @@ def compare_copy(ledger: str, location: str, /, *, session: Session = SESSION) -
     complain(f"compared {_extent(0, found.seq, found.tables)}")
     if found.later_blocks:
         complain(f"{found.later_blocks} later block(s) of the ledger were not compared")
-    if found.keeps_versions:
-        complain(f"warning: {VERSIONING_WARNING}")
     result = {"result": "differs" if found.examples else "equal", "seq": found.seq, "rows": found.rows}
     session.printer().item({**result, **found.counts, "unchecked": found.unchecked})
     return Exit.VERIFICATION_FAILED if found.examples else Exit.OK

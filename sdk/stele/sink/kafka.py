@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from functools import partial
 from time import monotonic
@@ -54,6 +54,8 @@ _LASTING = {
     KafkaError.RECORD_LIST_TOO_LARGE: "Change Kafka's settings",
     KafkaError.INVALID_RECORD: "Change Kafka's settings",
     KafkaError.TOPIC_AUTHORIZATION_FAILED: "Create the topic if it is missing, allow the sink to write",
+    KafkaError.CLUSTER_AUTHORIZATION_FAILED: "Allow the sink IdempotentWrite on the cluster",
+    KafkaError.UNSUPPORTED_FOR_MESSAGE_FORMAT: "Set compression.type=none, or upgrade the topic's format",
     KafkaError._AUTHENTICATION: "Change Kafka's settings",
 }
 """The errors that stop the sink, with their remedies."""
@@ -117,7 +119,7 @@ class KafkaDestination:
                 if self._position.has_bare_erasure and self._is_first_open:
                     self._is_first_open = False
                     # A broker that does not answer is reported by the next write.
-                    with suppress(KafkaException, DestinationDown, DestinationRefused):
+                    with suppress(KafkaException, DestinationDown):
                         self._note_policy(await asyncio.to_thread(self._cleanup_policy))
                 yield progress
             finally:
@@ -144,13 +146,14 @@ class KafkaDestination:
                 for each in changes
                 if each.erasure is not None and each.erasure.table not in SYSTEM_TABLES
             }
-            is_compacted = await asyncio.to_thread(self._is_compacted) if erased else False
-            if is_compacted:
-                # Compaction keeps a key's last event, which must not be the erasure of an older version.
-                async for events in _current_events(ledger, erased):
+            may_compact = bool(erased) and await asyncio.to_thread(self._may_compact)
+            async with aclosing(_current_events(ledger, erased)) as blocks:
+                async for events in blocks:
+                    if not may_compact:
+                        self._position.note_bare_erasure()
+                        break
+                    # Compaction keeps a key's last event, which must not be the erasure of an older version.
                     await self._send(events)
-            elif erased:
-                self._position.note_bare_erasure()
 
     async def _send(self, events: Iterable[Event]) -> None:
         """Produce the events, and wait until all are acknowledged.
@@ -222,37 +225,27 @@ class KafkaDestination:
     def _partitions(self) -> set[int]:
         return set(self._metadata().topics[self._topic].partitions)
 
-    def _is_compacted(self) -> bool:
-        """Whether the topic is compacted. Raises DestinationDown if no broker answers.
+    def _may_compact(self) -> bool:
+        """Whether the topic may be compacted. Raises DestinationDown and DestinationRefused.
 
-        If Kafka does not tell, its last answer holds. Without any, this warns once and returns False: a
-        consumer of an uncompacted topic may have forgotten the id of an old event, and apply it again.
+        If Kafka does not tell, its last answer holds. Without any, the result is True: consumers must expect
+        a repeated event, but not a lost document.
         """
         for _ in range(_DESCRIBE_ATTEMPTS_MAX):
             try:
                 self._note_policy(self._cleanup_policy())
             except KafkaException as error:
-                cause = error.args[0]
-                if cause.code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
+                if error.args[0].code() in (KafkaError._TIMED_OUT, KafkaError._TRANSPORT):
                     continue
             break
-        if self._was_compacted is None:
-            self._was_compacted = False
-            _logger.warning(
-                "cannot read the cleanup.policy of topic %s (%s). If the topic is compacted, this erasure "
-                "can replace a current document there: allow DescribeConfigs, and send all events again",
-                self._topic,
-                cause.str(),
-            )
-        return self._was_compacted
+        return self._was_compacted is not False
 
     def _note_policy(self, policy: str) -> None:
-        was_compacted, self._was_compacted = self._was_compacted, "compact" in policy
-        if self._was_compacted and not was_compacted and self._position.has_bare_erasure:
-            _logger.warning(
-                "topic %s is compacted, and earlier erasures of old versions may have replaced current "
-                "documents there: stop the sink, delete its position file, and send all events again",
-                self._topic,
+        self._was_compacted = "compact" in policy
+        if self._was_compacted and self._position.has_bare_erasure:
+            raise DestinationRefused(
+                f"topic {self._topic} is compacted, and earlier erasures of old versions may have replaced "
+                "current documents there: delete the sink's position file, so that it sends all events again"
             )
 
     def _cleanup_policy(self) -> str:
@@ -277,7 +270,7 @@ class KafkaDestination:
 
 async def _current_events(
     ledger: Ledger, erased: Mapping[tuple[str, str], int]
-) -> AsyncIterator[list[Event]]:
+) -> AsyncGenerator[list[Event], None]:
     """The events of the current revisions that have content and precede an erasure, block by block.
 
     `erased` has the block of the last erasure for each table and key.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager, suppress
 from hashlib import sha256
@@ -11,15 +10,13 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from stele.client import Invalid, Ledger, LedgerReplaced, PositionLost, SteleError
+from stele.client import Forbidden, Invalid, Ledger, LedgerReplaced, NotFound, PositionLost
 from stele.common.files import write_whole
 from stele.common.local_paths import local_path
 from stele.common.system import lock_file
 from stele.sink.changes import RawChange, seq_of
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationDown, DestinationRefused
-
-_logger = logging.getLogger("stele.sink")
 
 
 class _Saved(Progress, frozen=True):
@@ -48,7 +45,6 @@ class PositionFile:
 
         Raises OSError, and as `Progress.check`.
         """
-        is_retry = self._destination is not None
         self._destination = sha256(ascii(address).encode()).hexdigest()[:16]
         self._path.parent.mkdir(parents=True, exist_ok=True)
         with ExitStack() as stack, self._advising():
@@ -62,9 +58,8 @@ class PositionFile:
             except (msgspec.DecodeError, UnicodeError) as error:
                 raise DestinationRefused(f"{self._path} is not a position file: {error}") from error
             else:
-                if not is_retry:
-                    self._warn_of_unsent()
                 await self._progress.check(ledger, tables)
+                self._check_start()
             yield self._own_progress()
 
     async def _begin(self, ledger: Ledger, tables: tuple[str, ...]) -> None:
@@ -85,17 +80,22 @@ class PositionFile:
             return saved
         return replace(saved, destination=self._destination, first_seq=seq_of(saved.position) + 1)
 
-    def _warn_of_unsent(self) -> None:
-        next_seq = seq_of(self._progress.position) + 1
+    def _check_start(self) -> None:
+        """Raise DestinationRefused if the destination would get other blocks than the user has asked for."""
+        own, from_seq = self._own_progress(), self._from_seq
+        next_seq = seq_of(own.position) + 1
         if self._progress.destination not in (None, self._destination):
-            _logger.warning(
-                "%s was last used for another destination, so blocks before %d are not sent to this "
-                "destination. Unless only the address has changed, give this sink its own position file",
-                self._path,
-                next_seq,
+            if from_seq != next_seq:
+                raise DestinationRefused(
+                    f"{self._path} is the position of another destination: give this sink its own position "
+                    f"file. If only the address has changed, continue with --from {next_seq}"
+                )
+            self._save(own)
+        elif from_seq is not None and not own.first_seq <= from_seq <= next_seq:
+            raise DestinationRefused(
+                f"{self._path} continues at block {next_seq}, and did not begin with block {from_seq}: "
+                "give a new position file, or leave out --from"
             )
-        if self._from_seq not in (None, next_seq):
-            _logger.warning("--from is ignored, because %s exists and continues at %d", self._path, next_seq)
 
     @contextmanager
     def _advising(self) -> Iterator[None]:
@@ -124,7 +124,7 @@ class PositionFile:
         """Context manager: save `position` as begun before a batch is sent, and as delivered afterwards.
 
         The sink can then notice if a recovery of the cluster loses blocks of a partly sent batch.
-        The file names a new destination only after a delivery, so a mistyped address leaves no trace.
+        A new file names its destination only after a delivery, so a mistyped address leaves no trace.
         """
         self._save(replace(self._progress, begun=position))
         yield
@@ -142,7 +142,7 @@ class PositionFile:
         """Clear `has_bare_erasure` if no block that may have been sent is an erasure."""
         saved = self._progress
         if saved.has_bare_erasure:
-            with suppress(SteleError):  # The note then stays, which only causes a warning.
+            with suppress(Forbidden, NotFound):  # The note then stays.
                 first_seq = await ledger._first_erasure_seq()
                 if first_seq is None or first_seq > max(seq_of(saved.position), seq_of(saved.begun)):
                     self._progress = replace(saved, has_bare_erasure=False)

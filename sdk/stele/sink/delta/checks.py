@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from itertools import product
 
 from stele.client import LedgerReplaced, PositionLost
-from stele.common.object_store import versioning_warning
 from stele.sink.delta.catalogue import read_entries
 from stele.sink.delta.columns import PARTS
 from stele.sink.delta.folders import Folder
@@ -16,7 +15,6 @@ from stele.sink.delta.table import Table
 from stele.sink.errors import DestinationRefused
 
 BEGIN_AGAIN = "begin again in a new folder"
-VERSIONING_WARNING = versioning_warning("the bucket", "replaced files")
 
 _logger = logging.getLogger("stele.sink")
 

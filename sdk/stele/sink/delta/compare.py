@@ -62,8 +62,7 @@ class Comparison:
     """The result of comparing a Delta Lake copy with the ledger as of block `seq`.
 
     `unchecked` counts rows whose contents the ledger no longer shows, and `later_blocks` the ledger's blocks
-    after `seq`. `tables` are the copied tables; empty means all. `keeps_versions`: the S3 bucket may keep old
-    versions of files, which are not compared.
+    after `seq`. `tables` are the copied tables; empty means all.
     """
 
     seq: int
@@ -73,7 +72,6 @@ class Comparison:
     examples: list[Difference] = field(default_factory=list)
     later_blocks: int = 0
     tables: tuple[str, ...] = ()
-    keeps_versions: bool = False
 
     def add(self, difference: Difference) -> None:
         self.counts[difference.kind] += 1
@@ -93,7 +91,7 @@ async def compare(ledger: Ledger, location: str) -> Comparison:
         progress = catalogue.read_progress(table := Table(folder)) if folder.has_log() else None
         if progress is None or progress.position is None:
             raise NotFound(f"no sink has completed a batch in {location}")
-        entries, keeps_versions = catalogue.read_entries(table), table.kept_versions()
+        entries, had_versioning = catalogue.read_entries(table), table.kept_versions()
     with advising_new_folder():
         await progress.check(ledger, progress.tables)
     with closing(sqlite3.connect("")) as database:
@@ -103,9 +101,11 @@ async def compare(ledger: Ledger, location: str) -> Comparison:
             await anext(lines)
             async for line in lines:
                 sides.read_block(msgspec.json.decode(line, type=shape.Block))
+        if had_versioning and sides.has_erasure:
+            sides.read_old_versions(root)
         result = sides.finish()
     result.later_blocks = max(0, (await ledger.info()).size - 1 - result.seq)
-    result.tables, result.keeps_versions = progress.tables, keeps_versions
+    result.tables = progress.tables
     return result
 
 
@@ -119,6 +119,7 @@ class _Sides:
     ) -> None:
         database.executescript(_TABLES)
         self.last_seq = seq
+        self.has_erasure = False
         self._database = database
         self._result = Comparison(seq)
         self._listed = listed
@@ -138,6 +139,15 @@ class _Sides:
                     self._read_table(part, Table(root.child(part)), own)
                 else:
                     self._result.add(Difference("missing", part))
+
+    @storage_errors()
+    def read_old_versions(self, root: Folder) -> None:
+        """Report the replaced files that a bucket keeps, because they can hold erased contents."""
+        for part in self._seqs:
+            for name in sorted(Table(root.child(part)).deleted_files()):
+                self._result.add(
+                    Difference("extra", f"{part}/{name} (an old version; run the sink to delete it)")
+                )
 
     def _read_table(self, part: str, table: Table, own: pa.Schema) -> None:
         self._seqs[part] = max(table.seq, self._result.seq)
@@ -160,6 +170,9 @@ class _Sides:
     def read_block(self, block: shape.Block) -> None:
         header = block.header
         revisions = [_revision(each) for each in block.revisions]
+        self.has_erasure |= any(
+            each.erased is not None and each.erased <= self.last_seq for each in revisions
+        )
         at = datetime.fromisoformat(header.at)
         whole = RawChange(header.seq, header.kind, at, header.tx, header.prev, revisions)
         self._contexts_id = self._contexts_id or contexts_id(whole)

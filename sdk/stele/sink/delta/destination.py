@@ -9,7 +9,6 @@ each table's last block, which reveals a table that was replaced by an older cop
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from itertools import product
@@ -32,8 +31,6 @@ from stele.verify.merkle import leaf_hash
 
 OPEN_TABLES_MAX = 128
 
-_logger = logging.getLogger("stele.sink")
-
 
 class DeltaDestination:
     """Writes a ledger's changes to Delta tables in a directory or s3://bucket/folder.
@@ -45,16 +42,19 @@ class DeltaDestination:
     _catalogue: Table
     _progress: Progress
 
-    def __init__(self, location: str) -> None:
-        """Use a directory or s3://bucket/folder. Raises Invalid for a bad location."""
-        self._root = folder_at(location)
+    def __init__(self, location: str, *, is_private: bool = True) -> None:
+        """Use a directory or s3://bucket/folder. Raises Invalid for a bad location.
+
+        Without `is_private`, a new directory relies on the mode of its parent.
+        """
+        self._root, self._is_private = folder_at(location), is_private
         self._writer = uuid4().hex
         self._known_version: int | None = None
         self._entries: dict[str, catalogue.Entry] = {}
         self._tables: dict[str, Table] = {}
         self._unrecorded_seqs: dict[str, int] = {}
         """The last block written to each Delta table, to be saved in the catalogue's next commit."""
-        self.has_warned_of_versions = False
+        self._had_versioning = False
 
     @asynccontextmanager
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
@@ -73,6 +73,8 @@ class DeltaDestination:
     @storage_errors()
     def _load(self, tables: tuple[str, ...]) -> None:
         self._tables.clear()
+        if self._is_private:
+            self._root.make_private()
         self._catalogue = Table.ensure(self._root.child(catalogue.FOLDER), catalogue.SCHEMA)
         self._progress = catalogue.read_progress(self._catalogue) or Progress(tables)
         self._entries = catalogue.read_entries(self._catalogue)
@@ -80,8 +82,7 @@ class DeltaDestination:
         if is_changed and self._catalogue.metadata(catalogue.WRITER) != self._writer:
             raise DestinationRefused(f"another sink writes to {self._root.url}, or it was emptied")
         self._known_version = self._catalogue.version
-        if self._catalogue.kept_versions():
-            self._warn_of_versions()
+        self._had_versioning = self._catalogue.kept_versions()
 
     @storage_errors()
     def _check_tables(self) -> set[str]:
@@ -89,17 +90,14 @@ class DeltaDestination:
         self._unrecorded_seqs.clear()
         ahead = set()
         for name, table in checks.checked_tables(self._root, self._catalogue):
+            if self._had_versioning:  # An earlier release, or another program, may have left versions.
+                table.delete_old_versions()
             seq = self._unrecorded_seqs[name] = table.seq
             if seq > seq_of(self._progress.position) and (position := table.metadata(POSITION)):
                 ahead.add(position)
             if len(self._tables) < OPEN_TABLES_MAX:
                 self._tables[name] = table
         return ahead
-
-    def _warn_of_versions(self) -> None:
-        if not self.has_warned_of_versions:
-            self.has_warned_of_versions = True
-            _logger.warning(checks.VERSIONING_WARNING)
 
     @storage_errors()
     def _write(self, changes: Sequence[RawChange], stamp: Stamp) -> None:
@@ -125,11 +123,7 @@ class DeltaDestination:
                 new = rows.get(entry.id, REVISIONS.empty_table())
                 Edit(table, schema, new, erasures, is_current=own is not REVISIONS).commit(stamp)
                 self._unrecorded_seqs[name] = table.seq
-                if table.has_left_versions:
-                    self._warn_of_versions()
         self._record(stamp, Progress(self._progress.tables, position), entries)
-        if not self.has_warned_of_versions and self._catalogue.keeps_versions():
-            self._warn_of_versions()
 
     def _table(self, entry: catalogue.Entry, name: str, schema: pa.Schema) -> Table:
         if name not in self._tables:
@@ -144,7 +138,7 @@ class DeltaDestination:
     def _record(self, stamp: Stamp, progress: Progress, entries: dict[str, catalogue.Entry]) -> None:
         table = self._catalogue
         own = {catalogue.PROGRESS: msgspec.json.encode(progress).decode(), catalogue.WRITER: self._writer}
-        own[VERSIONED] = self._root.child(catalogue.FOLDER).url if self.has_warned_of_versions else "no"
+        own[VERSIONED] = self._root.child(catalogue.FOLDER).url if self._had_versioning else "no"
         stamp = Stamp(seq_of(progress.position), {**stamp.metadata, **own})
         seqs = self._unrecorded_seqs.items()
         if entries == self._entries:

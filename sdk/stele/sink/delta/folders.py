@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import unquote
 
@@ -18,6 +18,7 @@ from obstore.store import ObjectStore
 from stele.client import Invalid
 from stele.common.local_paths import path_unless_url
 from stele.common.object_store import explain, is_versioned, open_store
+from stele.sink.delta.versions import Versions
 from stele.sink.errors import DestinationDown, DestinationRefused
 
 
@@ -33,6 +34,13 @@ class Directory:
 
     def child(self, name: str) -> Directory:
         return Directory(self._path / name)
+
+    def make_private(self) -> None:
+        """Give a new or empty folder mode 700. A folder in use keeps the mode that its owner has chosen."""
+        self._path.mkdir(0o700, parents=True, exist_ok=True)
+        if not any(self._path.iterdir()):
+            with suppress(PermissionError):  # Another user owns the folder, and has shared it.
+                self._path.chmod(0o700)
 
     def read(self, name: str) -> bytes:
         return (self._path / name).read_bytes()
@@ -61,7 +69,11 @@ class Directory:
         """Whether a file may stay readable after its deletion."""
         return False
 
-    def delete(self, names: list[str]) -> None:
+    def deleted_files(self) -> set[str]:
+        """The names of the Parquet files that stay readable after their deletion."""
+        return set()
+
+    def delete(self, names: Collection[str], *, has_versions: bool) -> None:
         for name in names:
             (self._path / name).unlink(missing_ok=True)
         self.sync(".")
@@ -70,13 +82,17 @@ class Directory:
 class S3Folder:
     """A folder in S3, with the interface of Directory."""
 
-    def __init__(self, store: ObjectStore, url: str, prefix: str = "") -> None:
+    def __init__(self, store: ObjectStore, versions: Versions, url: str, prefix: str = "") -> None:
         self._store = store
+        self._versions = versions
         self._prefix = prefix
         self.url = url
 
     def child(self, name: str) -> S3Folder:
-        return S3Folder(self._store, f"{self.url}/{name}", f"{self._prefix}{name}/")
+        return S3Folder(self._store, self._versions, f"{self.url}/{name}", f"{self._prefix}{name}/")
+
+    def make_private(self) -> None:
+        """Do nothing: the bucket's policy decides who may read."""
 
     def read(self, name: str) -> bytes:
         return bytes(obstore.get(self._store, self._prefix + name).bytes())
@@ -101,8 +117,14 @@ class S3Folder:
     def keeps_versions(self, name: str) -> bool:
         return is_versioned(self._store, self._prefix + name)
 
-    def delete(self, names: list[str]) -> None:
-        obstore.delete(self._store, [self._prefix + name for name in names])
+    def deleted_files(self) -> set[str]:
+        return self._versions.deleted_files(self._prefix)
+
+    def delete(self, names: Collection[str], *, has_versions: bool) -> None:
+        if has_versions:
+            self._versions.delete(self._prefix, names)
+        else:
+            obstore.delete(self._store, [self._prefix + name for name in names])
 
 
 Folder = Directory | S3Folder
@@ -119,7 +141,7 @@ def folder_at(location: str) -> Folder:
 def _folder_at(location: str) -> Folder:
     if location.startswith("s3://"):
         try:
-            return S3Folder(open_store(location), location.rstrip("/"))
+            return S3Folder(open_store(location), Versions(location), location.rstrip("/"))
         except (BaseError, ValueError) as error:
             raise Invalid(explain(error).text) from error
     if not location or path_unless_url(location, Invalid, ("s3:",)) is None:

@@ -32,6 +32,7 @@ def record_lost(root: Folder, periods: Collection[Period], accepted_gaps: Collec
     Raises PeriodMissed if a ledger is not fully copied, unless it is in `accepted_gaps` or was deleted before
     the sink's first run. Raises DestinationDown.
     """
+    root.make_private()  # This is the first write of a series.
     table = Table.ensure(root.child(FOLDER), SCHEMA)
     is_first_run = table.seq < 0
     rows = [row for file in table.files() for row in table.open(file).read().to_pylist()]

@@ -57,7 +57,6 @@ class SeriesSink:
         """By ledger name: (the ledger's `copy_id`, blocks copied). A recovery changes the `copy_id`."""
         self._lost: set[str] | None = None
         self._unlisted: set[str] = set()
-        self._has_warned_of_versions = False
 
     def last_seqs(self) -> dict[str, int | None]:
         """Each period's last copied block. None if this run has not checked the period's copy."""
@@ -103,8 +102,7 @@ class SeriesSink:
         ledger = self._ledgers[name]
         other_blocks = sum(blocks for other, blocks in self._behind().items() if other != name)
         self.metrics.begin_ledger(self._copied_size(name) - 1, ledger.size - 1, other_blocks)
-        destination = DeltaDestination(f"{self._location}/{name}")
-        destination.has_warned_of_versions = self._has_warned_of_versions
+        destination = DeltaDestination(f"{self._location}/{name}", is_private=False)
         sink = Sink(
             self._client.ledger(name),
             destination,
@@ -120,7 +118,6 @@ class SeriesSink:
             if name in self._ledgers:
                 raise
         else:
-            self._has_warned_of_versions = destination.has_warned_of_versions
             self._copied[name] = ledger.copy_id, self.metrics.position_seq + 1
             await self._survey(timeout_s)
 

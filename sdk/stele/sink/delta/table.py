@@ -73,8 +73,6 @@ class Table:
         self._folder = folder
         self._delta = DeltaTable(folder.url)
         self._swept_at_s = 0.0
-        self.has_left_versions = False
-        """Whether the bucket has kept a file that `commit` deleted."""
         if self._delta.protocol().min_reader_version > 1:
             raise DestinationRefused(f"another program has enabled features of Delta Lake in {folder.url}")
 
@@ -217,8 +215,16 @@ class Table:
         self._folder.sync(_log_file(version))
         self._delta.load_as_version(version)
         if candidates and (unused := candidates - {each.name for each in self.files()}):
-            self.has_left_versions = self.has_left_versions or any(map(self._folder.keeps_versions, unused))
-            self._folder.delete(sorted(unused))
+            has_versions = self.keeps_versions() or any(map(self._folder.keeps_versions, unused))
+            self._folder.delete(unused, has_versions=has_versions)
+
+    def deleted_files(self) -> set[str]:
+        """The replaced files that a bucket keeps as old versions."""
+        return self._folder.deleted_files() - {each.name for each in self.files()}
+
+    def delete_old_versions(self) -> None:
+        if deleted := self.deleted_files():
+            self._folder.delete(deleted, has_versions=True)
 
     def has_unused_files(self) -> bool:
         return bool(self._folder.data_files().keys() - {each.name for each in self.files()})
