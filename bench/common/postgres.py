@@ -49,7 +49,8 @@ class Folder:
         if os.geteuid() == 0:
             shutil.chown(root, _USER)
         folder = cls(found, root)
-        folder.run("initdb", "--username=postgres", "--auth=trust", "--no-sync", "--locale=C", "-EUTF8")
+        locale = "--locale=C", "--lc-ctype=C.UTF-8", "-EUTF8"
+        folder.run("initdb", "--username=postgres", "--auth=trust", "--no-sync", *locale)
         return folder
 
     @classmethod

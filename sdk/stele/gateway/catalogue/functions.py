@@ -115,8 +115,8 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "left(text int4) text": "left({0}, {1})",
     "length(text) int4": "length({0})",
     # Under the C collation, only A to Z have cases.
-    "lower(text) text": "translate({0}, 'ABCDEFGHIJKLMNOPQRSTUVWXYZ', 'abcdefghijklmnopqrstuvwxyz')",
-    "upper(text) text": "translate({0}, 'abcdefghijklmnopqrstuvwxyz', 'ABCDEFGHIJKLMNOPQRSTUVWXYZ')",
+    "lower(text) text": "lower({0})",
+    "upper(text) text": "array_to_string([IF(c = 'ß', c, upper(c)) FOR c IN string_split({0}, '')], '')",
     "quote_ident(text) text": _QUOTE_IDENT,
     "quote_literal(text) text": _QUOTE_LITERAL,
     "replace(text text text) text": "replace({0}, {1}, {2})",

@@ -117,7 +117,7 @@ class Rows:
         self._add(
             "pg_database", oid=self._oid(database), datname=database, datdba=_OWNER, encoding=6,
             datlocprovider="c", datallowconn=True, datconnlimit=-1, dattablespace=1663, datcollate="C",
-            datctype="C",
+            datctype="C.UTF-8",
         )  # fmt: skip
         self._add("pg_tablespace", oid=1663, spcname="pg_default", spcowner=_OWNER)
         self._add("pg_am", oid=_HEAP, amname="heap", amtype="t")

@@ -143,9 +143,9 @@ class ExpressionParser(TokenReader):
             return Call("timezone", (self.expression(power), left), at=at)
         if power == _COLLATE:
             self.take_schema("pg_catalog")
-            if self.label().text not in ("C", "POSIX", "default"):
+            if (collation := self.label().text) not in ("C", "POSIX", "default"):
                 raise self.unsupported('a collation other than "C"', at)
-            return syntax.Collated(left, at=at)
+            return syntax.Collated(left, collation == "default", at=at)
         if self.next_is(*_QUANTIFIERS):
             return self._quantified(word, left, at)
         return Operator(word, (left, self._right(power)), at=at)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial, reduce
 from typing import Any
 
-from stele.query.postgres import aggregates, casts, functions, operators, syntax
+from stele.query.postgres import aggregates, casts, functions, letters, operators, syntax
 from stele.query.postgres.compiler import ARRAY_OF_QUERY
 from stele.query.postgres.scopes import Relation, Scope, column_key, exact, read, result_columns, variables_in
 from stele.query.postgres.sqlstates import WRONG_TYPE, Invalid, unsupported
@@ -31,6 +31,7 @@ def _not(node: tree.Node) -> tree.Node:
     return tree.Operation("NOT", (node,), at=node.at)
 
 
+_OF_CASE = ("upper", "lower", "initcap", "~~*", "~*")
 _OF_ANY_VALUE = ("count", "coalesce", "concat", "concat_ws", "format", *aggregates.WINDOW_FUNCTIONS)
 """These functions only pass on or print their arguments, which may therefore have an opaque type."""
 
@@ -49,6 +50,7 @@ class ExpressionAnalyzer:
         self.size = 0
         """The number of expressions so far."""
 
+        self._collations_c = 0
         self._variables: set[str] = set()
         self._subquery_names: dict[int, str] = {}
         self._by_type: dict[type, Callable[[Any, Scope], Typed]] = {
@@ -160,8 +162,21 @@ class ExpressionAnalyzer:
             return operators.array_of(self.each(node.operand.items, scope), node.at, type_)
         return casts.coerce(self.expression(node.operand, scope), type_, "explicit")
 
+    def _operands(self, name: str, nodes: Sequence[syntax.Node], scope: Scope) -> list[Typed]:
+        """The operands of a function or operator. With COLLATE "C", those of a change of case are ASCII."""
+        before, found = self._collations_c, self.each(nodes, scope)
+        if self._collations_c == before or name.removeprefix("!") not in _OF_CASE:
+            return found
+        return [
+            casts.applied("only_ascii", letters.only_ascii, [each], each.type)
+            if each.type.category == "S" or (each.type == UNKNOWN and isinstance(each.node, tree.Literal_))
+            else each
+            for each in found
+        ]
+
     def _collated(self, node: syntax.Collated, scope: Scope) -> Typed:
         found = self.expression(node.operand, scope)
+        self._collations_c += not node.is_default
         if found.type != UNKNOWN and found.type.element.category != "S":
             raise Invalid(WRONG_TYPE, f"collations are not supported by type {found.type}", node.at)
         return found
@@ -193,10 +208,10 @@ class ExpressionAnalyzer:
                 text,
                 syntax.Call(name="like_escape", arguments=(given, mark)),
             ):
-                value, pattern, escape = self.each((text, given, mark), scope)
+                value, pattern, escape = self._operands(node.name, (text, given, mark), scope)
                 found = operators.like(value, pattern, escape, is_insensitive="*" in node.name, at=node.at)
                 return Typed(_not(found.node), BOOL) if "!" in node.name else found
-        return operators.operator(node.name, self.each(node.operands, scope), node.at)
+        return operators.operator(node.name, self._operands(node.name, node.operands, scope), node.at)
 
     def _logic(self, node: syntax.Logic, scope: Scope) -> Typed:
         operands = [self.condition(each, scope, node.name) for each in node.operands]
@@ -237,7 +252,7 @@ class ExpressionAnalyzer:
 
     def _quantified(self, node: syntax.Quantified, scope: Scope) -> Typed:
         if not isinstance(node.among, syntax.Query):
-            left, array = self.each((node.operand, node.among), scope)
+            left, array = self._operands(node.operator, (node.operand, node.among), scope)
         elif node.operator == ("<>" if node.is_all else "="):
             found = self._in_query(node.operand, node.among, scope)
             return Typed(_not(found) if node.is_all else found, BOOL)
@@ -278,7 +293,7 @@ class ExpressionAnalyzer:
     def arguments(self, node: syntax.Call, scope: Scope) -> list[Typed]:
         if node.name in _OF_ANY_VALUE:
             return [self.expression(each, scope) for each in node.arguments]
-        return self.each(node.arguments, scope)
+        return self._operands(node.name, node.arguments, scope)
 
     def _call(self, node: syntax.Call, scope: Scope) -> Typed:
         if node.over is not None:

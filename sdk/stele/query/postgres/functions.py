@@ -18,6 +18,7 @@ from stele.query.postgres import (
     floats,
     json_texts,
     jsonb,
+    letters,
     numeric,
     quoting,
     regex,
@@ -71,7 +72,6 @@ from stele.query.syntax.tree import Call, Literal_
 from stele.query.values.model import Value
 from stele.query.values.order import order_key
 from stele.query.values.routines import Routine
-from stele.rules.declaration import folded
 
 _Entry = tuple[str, str, Compute]
 """An SQL function, as (space-separated names, type signature as text, implementation)."""
@@ -139,9 +139,9 @@ def _of_texts() -> Iterator[_Entry]:
         yield "length char_length character_length", f"{each} -> int4", len
     yield "octet_length", "text -> int4", lambda text: len(text.encode())
     yield "bit_length", "text -> int4", lambda text: 8 * len(text.encode())
-    yield "lower", "text -> text", folded
-    yield "upper", "text -> text", texts.upper
-    yield "initcap", "text -> text", texts.initcap
+    yield "lower", "text -> text", letters.lower
+    yield "upper", "text -> text", letters.upper
+    yield "initcap", "text -> text", letters.initcap
     yield "reverse", "text -> text", lambda text: text[::-1]
     yield "md5", "text -> text", then(str.encode, _md5)
     yield "ascii", "text -> int4", lambda text: ord(text[:1] or "\0")

@@ -11,6 +11,7 @@ from functools import lru_cache
 from itertools import islice
 from typing import NamedTuple
 
+from stele.query.postgres import letters
 from stele.query.postgres.sqlstates import Failed, unsupported_value
 from stele.query.postgres.texts import check_work, joined
 
@@ -25,6 +26,12 @@ _ATOM = re.compile(rf"\[(?:\^|(?!\^))(?:-(?:{_ITEM})*|(?:{_ITEM})+)-?\]|{_ESCAPE
 _REPEAT = re.compile(r"(?:([*+?])|\{([0-9]+)(?:(,)([0-9]*))?\})\??")
 _BOUNDS = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 _END = 0
+_CLASSES: dict[str, Callable[[str], bool]] = {
+    **dict.fromkeys("dD", lambda _: False),
+    **dict.fromkeys("sS", letters.is_space),
+    **dict.fromkeys("wW", letters.is_alphanumeric),
+}
+"""Whether a character beyond ASCII is in the class of an escape. A capital letter negates the class."""
 
 
 class _State(NamedTuple):
@@ -120,11 +127,31 @@ class _Automaton:
         if found is None or any(pair in found[0] for pair in ("--", "&&", "||", "~~")):
             raise self._refusal()
         try:
-            test = re.compile(found[0], self._flags).match
+            test = _character_test(found[0], self._flags)
         except re.error:
             raise Failed("2201B", "invalid regular expression: invalid character range") from None
         self._at = found.end()
         return lambda following: self._state(test, following)
+
+
+def _character_test(atom: str, flags: re.RegexFlag) -> Callable[[str], object]:
+    """The test for one character. Python judges ASCII, and `letters` the rest. Raises re.error."""
+    match = re.compile(atom, flags).match
+    if atom == ".":
+        return match
+    literals = {each for each in atom if not each.isascii()}
+    if flags & re.IGNORECASE:
+        literals = {case(each) for each in literals for case in (letters.lower, letters.upper)}
+    is_wanted, classes = not atom.startswith("[^"), {*re.findall(r"\\(.)", atom)}.intersection(_CLASSES)
+
+    def test(character: str) -> object:
+        if character in literals:
+            return is_wanted
+        if character.isascii():
+            return match(character)
+        return any(_CLASSES[each](character) == each.islower() for each in classes) == is_wanted
+
+    return test
 
 
 @lru_cache(64)

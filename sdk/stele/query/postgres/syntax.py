@@ -125,9 +125,10 @@ class Cast(Node):
 
 @dataclass(frozen=True, slots=True)
 class Collated(Node):
-    """`operand COLLATE "C"`, which is the only collation."""
+    """`operand COLLATE name`. All collations sort alike, but only the default has letters beyond ASCII."""
 
     operand: Node
+    is_default: bool
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,9 +1,8 @@
-"""PostgreSQL's functions of texts, under the C collation: only A to Z have a case."""
+"""PostgreSQL's functions of texts."""
 
 from __future__ import annotations
 
-import re
-
+from stele.query.postgres.letters import lower
 from stele.query.postgres.sqlstates import (
     INVALID_ARGUMENT,
     LIMIT_EXCEEDED,
@@ -14,13 +13,11 @@ from stele.query.postgres.sqlstates import (
 from stele.query.postgres.types import Type
 from stele.query.values.like import matcher
 from stele.query.values.operators import TEXT_SIZE_MAX
-from stele.rules.declaration import folded
 
 STEPS_MAX = 20_000_000
 """The work limit for one call of a function whose cost is the product of two sizes, such as LIKE."""
 
 _COMPARISONS_PER_STEP = 100
-_WORD = re.compile(r"[A-Za-z0-9]+")
 
 
 def check_length(length: int) -> None:
@@ -49,14 +46,6 @@ def fitted(type_: Type, is_explicit: bool, text: str) -> str:
     if not is_explicit and text[length:].strip(" "):
         raise Failed(TEXT_TOO_LONG, f"value too long for type {type_}")
     return text[:length].rstrip(" ") if type_.name == "bpchar" else text[:length]
-
-
-def upper(text: str) -> str:
-    return text.encode().upper().decode()
-
-
-def initcap(text: str) -> str:
-    return _WORD.sub(lambda word: word[0].capitalize(), text)
 
 
 def substring(text: str, start: int, length: int | None = None) -> str:
@@ -142,4 +131,4 @@ def like_pattern(pattern: str, escape: str = "\\") -> str:
 def is_like(is_insensitive: bool, text: str, pattern: str, escape: str = "\\") -> bool:
     check_work(max(len(text), _COMPARISONS_PER_STEP**2) * len(pattern) // _COMPARISONS_PER_STEP)
     pattern = like_pattern(pattern, escape)
-    return matcher(folded(pattern), "\\")(folded(text)) if is_insensitive else matcher(pattern, "\\")(text)
+    return matcher(lower(pattern), "\\")(lower(text)) if is_insensitive else matcher(pattern, "\\")(text)
