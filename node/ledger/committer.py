@@ -230,7 +230,7 @@ class Committer:
         self._delay_s = delay_s
         self._clock = clock or OwnClock()
         self.pacing = pacing or Pacing()
-        self._admit = admit
+        self.admit = admit
         self._convert = convert
         self._on_group = on_group
         self._on_queued = on_queued
@@ -301,7 +301,7 @@ class Committer:
 
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
-        self._admit(command)
+        self.admit(command)
         if queue is self._bulk:
             self.pacing.note_bulk()
         elif self.pacing.refuses_writes:
@@ -336,7 +336,7 @@ class Committer:
         For the few commands that must not wait behind a bulk load. The caller bounds their number.
         """
         self._check_open()
-        self._admit(command)
+        self.admit(command)
         return self._enqueue(encode_command(command), getattr(command, "tx", None), self._ahead)
 
     async def submit_patiently(

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, assert_never
 
@@ -14,6 +14,7 @@ from node.problems import Problem
 from node.service.counters import Counters
 from node.service.declaring import Declaring, with_fitting_defaults
 from node.service.index_builds import IndexBuild
+from node.service.schema_checks import PartlyDefined, check_steps
 from node.service.sender import Sender
 from node.service.views import Views
 from node.service.writer import (
@@ -27,7 +28,7 @@ from node.service.writer import (
 )
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name, is_table_id, table_name
-from stele.query.postgres.schema_steps import Redeclare, Restart, SchemaSteps
+from stele.query.postgres.schema_steps import Redeclare, Restart, SchemaSteps, Step
 from stele.query.syntax.declarations import alteration_warnings, altered, creation_warnings
 from stele.query.syntax.schema import (
     AlterTable,
@@ -81,20 +82,42 @@ class SchemaChanges:
             require(sender.principal, "define", read.ledger, step.table)
             if isinstance(step, CreateIndex):
                 check_name(check_index, step.name, step.fields)
+        if len(change.steps) > 1:
+            self._check_all(sender, read, change.steps)
         if change.needs_counters:  # Refused until all nodes know counters.
             await self.counters.prepare(read)
-        for step in change.steps:
-            if isinstance(step, Restart):
-                await self.counters.restart(read, step.table, step.column, step.number)
-                seq = self.views.store.view(read.ledger).seq
-            elif isinstance(step, Redeclare):
-                seq = await self._redeclare(sender, read.ledger, ledger_id, step)
-            elif isinstance(step, CreateIndex):
-                origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)
-                seq = (await self._create_index(sender, read, step, origin, waits=True)).seq
-            else:
-                seq = (await self.define(sender, read, ledger_id, step, is_postgres=True)).seq
+        for count, step in enumerate(change.steps):
+            try:
+                seq = await self._commit_step(sender, read, ledger_id, step)
+            except Exception as error:
+                if not count:
+                    raise
+                raise PartlyDefined(change.steps, count, error) from error
         return Defined(b"", seq)
+
+    def _check_all(self, sender: Sender, read: View, steps: Sequence[Step]) -> None:
+        """Raise the error with which a rule, a limit or the leader would refuse any of the steps."""
+        ledger, store = read.ledger, self.views.store
+        store.check_identity(ledger, read.ledger_id)
+        check_steps(store.machine.ledgers[ledger], steps)
+        origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, read.ledger_id)
+        for step in steps:
+            if isinstance(step, Redeclare):
+                declared = step.after, bool(step.write_once), step.before, None
+                self.writer.committer.admit(commands.DeclareTable(ledger, step.table, *origin, "", *declared))
+            elif not isinstance(step, Restart):
+                self.writer.committer.admit(command_of(ledger, step, origin))
+
+    async def _commit_step(self, sender: Sender, read: View, ledger_id: bytes, step: Step) -> int:
+        if isinstance(step, Restart):
+            await self.counters.restart(read, step.table, step.column, step.number)
+            return self.views.store.view(read.ledger).seq
+        if isinstance(step, Redeclare):
+            return await self._redeclare(sender, read.ledger, ledger_id, step)
+        if isinstance(step, CreateIndex):
+            origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)
+            return (await self._create_index(sender, read, step, origin, waits=True)).seq
+        return (await self.define(sender, read, ledger_id, step, is_postgres=True)).seq
 
     async def _redeclare(self, sender: Sender, ledger: str, ledger_id: bytes, step: Redeclare) -> int:
         store, table = self.views.store, step.table

@@ -25,6 +25,7 @@ OUTCOME_UNKNOWN: Final = "08007"
 """The write may have been committed. Not 40003, because programs retry after the whole class 40."""
 
 QUERY_CANCELED: Final = "57014"
+PARTLY_COMMITTED: Final = "25000"
 IN_TRANSACTION: Final = "25001"
 
 PAGE_RULE: Final = "page"
