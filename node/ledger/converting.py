@@ -7,7 +7,10 @@ from dataclasses import dataclass
 from msgspec.structs import replace
 
 from node.ledger.committer import CommandTooLarge
+from node.ledger.dropped_columns import DroppedValueSigned, removing, repeated, stale_values, without_fields
 from stele.rules.conversion import stored_payload
+from stele.rules.declaration import quoted
+from stele.rules.redeclaration import dropped_columns
 from storage.commands import Command, Operation, RequestApproval, Transact
 from storage.store import Store
 
@@ -30,12 +33,39 @@ class Converting:
     store: Store
 
     def converted(self, command: Command) -> Command:
-        """The command, with its documents converted to their tables' field types. Raises CommandTooLarge."""
+        """The command, with its documents converted to their tables' field types. Raises CommitError."""
         if isinstance(command, Transact):
-            return self._transaction(command)
+            return self._transaction(self._without_dropped(command))
         if isinstance(command, RequestApproval) and isinstance(command.wanted, Transact):
-            return replace(command, wanted=self._transaction(command.wanted))
+            return replace(command, wanted=self._transaction(self._without_dropped(command.wanted)))
         return command
+
+    def _without_dropped(self, command: Transact) -> Transact:
+        tables = {each.table for each in command.operations}
+        if not any(dropped_columns(self.store.declaration(command.ledger, each)) for each in tables):
+            return command
+        operations = [*command.operations]
+        stale = [stale_values(self.store, command.ledger, each.table, each.key) for each in operations]
+        # A row with a new key is a delete and a put.
+        deleted = [
+            (each.table, values)
+            for each, values in zip(operations, stale, strict=True)
+            if values and each.op == "delete"
+        ]
+        for index, each in enumerate(operations):
+            if each.op == "update":
+                operations[index] = removing(each, stale[index])
+            elif each.op == "put":
+                moved = [values for table, values in deleted if table == each.table]
+                found = repeated(each.payload, [stale[index], *moved])
+                if not (command.signed and command.signed[index]):
+                    operations[index] = replace(each, payload=without_fields(each.payload, found))
+                elif names := [quoted(name) for name, value in found.items() if value is not None]:
+                    raise DroppedValueSigned(
+                        f"the signed document {each.key!r} of table {each.table!r} has values of dropped "
+                        f"columns: leave out {', '.join(names)}, in a statement with UPDATE … REMOVE"
+                    )
+        return replace(command, operations=tuple(operations))
 
     def _transaction(self, command: Transact) -> Transact:
         changed: dict[int, Operation] = {}

@@ -15,6 +15,7 @@ from typing import Literal, NamedTuple
 
 from node import limits
 from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
+from node.ledger.dropped_columns import without_fields
 from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.savepoints import OF_STATEMENT, Savepoints, Totals
 from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
@@ -28,6 +29,7 @@ from stele.rules.errors import RuleBroken
 from stele.rules.index_layout import Document as Members
 from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
+from stele.rules.redeclaration import dropped_columns
 from stele.rules.table import IndexDefinition, TableEntry
 from stele.rules.writes import check_revision
 from storage.commands import Operation, SignedOperation, Transact
@@ -499,6 +501,11 @@ class Transaction:
                 "split it"
             )
 
+    def reverses(self, table: str, key: str, document: bytes | None) -> bool:
+        """Whether this write deletes a document that the transaction has written, or the other way round."""
+        written = self._writes.get(table, {})
+        return key in written and (written[key] is None) != (document is None)
+
     def add_statement(self, text: str, sent: bytes) -> None:
         """Record a statement that was run, for the journal.
 
@@ -553,7 +560,10 @@ class Transaction:
             return False
         for table, key in documents:
             found, payload = after.get(table, key), self._writes[table][key]
-            if found is None or (found.payload if found.op == "put" else None) != payload:
+            if found is None or (found.op == "put") != (payload is not None):
+                return False
+            dropped = dropped_columns(self._declarations.get(table))  # The commit may have removed them.
+            if payload and without_fields(payload, dropped) != without_fields(found.payload, dropped):
                 return False
         return True
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from functools import partial
 
 from msgspec.structs import replace
 
 from node import limits
 from node.access.roles import Principal, require
+from node.ledger.dropped_columns import repeated, stale_values, without_fields
 from node.ledger.transaction import Transaction
 from node.qldb.conversions import Conversions
 from node.qldb.errors import QldbError
@@ -16,8 +18,8 @@ from node.qldb.properties import TAGS_MAX
 from node.qldb.reads import DriverReads
 from node.qldb.sessions import Definition, Open, Redaction
 from node.qldb.strand import Strands
-from node.query.ion_codec import row_of
-from node.query.messages import Answer, StatementRequest
+from node.query.ion_codec import IonCodec, row_of
+from node.query.messages import Answer, StatementRequest, Write
 from node.query.qldb_blocks import MakeInformation, Written, parameter
 from node.service.schema_changes import changed_table, check_name, command_of
 from node.service.sender import Sender
@@ -131,7 +133,14 @@ class DriverStatements:
             return [await self._redact(sender, transaction.view, open_, redaction, parameters)], 1
         size_bytes_max = limits.QLDB_UNREAD_SIZE_BYTES_MAX
         ask = StatementRequest(
-            text, list(parameters), [], None, size_bytes_max, codec="ion", transaction=open_.text
+            text,
+            list(parameters),
+            [],
+            size_bytes_max=size_bytes_max,
+            codec="ion",
+            transaction=open_.text,
+            user=sender.principal.name,
+            ledger=transaction.view.ledger,
         )
 
         async def read() -> Answer:
@@ -155,13 +164,21 @@ class DriverStatements:
                 transaction.create_table(found.schema_change.table)
             return [row], 1
         place = len(open_.statements) - 1
-        for each in found.writes:
+        for each in map(partial(self._without_dropped, transaction.view.ledger), found.writes):
             transaction.write(each.table, each.key, each.document)
             writers = open_.writers.setdefault((each.table, each.key), [])
             if place not in writers:
                 writers.append(place)
             open_.hashes[each.table, each.key] = each.hash
         return found.lines.splitlines(), found.documents_read
+
+    def _without_dropped(self, ledger: str, write: Write) -> Write:
+        """Remove the values of dropped columns. The commit would do so after the revision has its hash."""
+        stale = stale_values(self.views.store, ledger, write.table, write.key)
+        if write.document is None or not (found := repeated(write.document, [stale])):
+            return write
+        document = without_fields(write.document, found)
+        return Write(write.table, write.key, document, IonCodec().hash({}, document))
 
     async def information(
         self, sender: Sender, transaction: Transaction, open_: Open, command: commands.Transact

@@ -108,7 +108,7 @@ def verdicts(connection, seed, count):
         except (QueryError, DeclarationInvalid):
             found[text] = None
         else:
-            found[text] = None if change.warnings else [*map(holds, documents)] == expected
+            found[text] = [*map(holds, documents)] == expected
     return found
 
 
@@ -131,19 +131,13 @@ def test_generated_checks_agree_with_postgres(postgres_server):
 def test_a_check_whose_casts_are_harmless_is_accepted(text):
     declaration = declared(text)
     assert compiled(declaration.checks[0].condition, declaration.fields)({}) in (None, True)
-    assert not planned(text).warnings
-
-
-@pytest.mark.parametrize("text", ["c <> v", "n < f", "n = 0.1::float8", "m * i <= f", "n >= r"])
-def test_a_check_that_can_differ_from_postgres_is_created_with_a_warning(text):
-    change = planned(text)
-    assert len(change.steps[0].declaration.checks) == len(change.warnings) == 1
 
 
 @pytest.mark.parametrize(
     "text",
     [
         *("i::smallint > 0", "f + 1 > 0", "length(y) > 1", "i > NULL"),
+        *("c <> v", "n < f", "n = 0.1::float8", "m * i <= f", "n >= r"),
         *("i IN (SELECT 1)", "i > $1", "z < now()", "t = current_user"),
     ],
 )

@@ -73,7 +73,7 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     digits: int | None = None
     """The most decimals of a second in a timestamp or timestamptz."""
     default: str = ""
-    """The default expression for INSERT in the PostgreSQL dialect. Other writes ignore it.
+    """The default expression for INSERT, in PostgreSQL's dialect. Other writes ignore it.
 
     Leading comments, called notes, hold extra properties of the field (stele.rules.field_notes).
     """

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from typing import Literal, cast
 
-NoteName = Literal["mirrors", "type", "key", "unique", "deferred", "actions", "identity"]
+NoteName = Literal["mirrors", "type", "key", "unique", "deferred", "actions", "identity", "without"]
 Note = tuple[NoteName, str]
 
 _TYPE = r"\w+(?:\(\d{1,9}(?:,\d{1,9})?\))?"
@@ -23,6 +23,8 @@ _FORMS: dict[NoteName, str] = {
     "deferred": _NAME,  # A foreign key that begins with this column, and is checked only at the commit.
     "actions": f"[acdnr]{{2}} {_NAME}",  # A foreign key's ON UPDATE and ON DELETE, and its name.
     "identity": r"(?:serial|always|default) -?\d{1,19} [1-9]\d{0,18} -?\d{1,19} -?\d{1,19}",
+    # A column that DROP COLUMN has dropped. It sorts last, because a reader stops at an unknown note.
+    "without": _NAME,
 }
 _ANY_FORM = "|".join(f"{name} {form}" for name, form in _FORMS.items())
 _note_at = re.compile(rf"/\* ({_ANY_FORM}) \*/ ", re.ASCII).match

@@ -6,10 +6,12 @@ Stele's dialect has no syntax for these properties, so a schema change would oth
 from __future__ import annotations
 
 from collections.abc import Collection
+from functools import lru_cache
 
 from msgspec.structs import replace
 
-from stele.rules.declaration import Declaration, Field, field_named, folded
+from stele.rules.declaration import DEFAULT_LENGTH_MAX, Declaration, Field, field_named, folded
+from stele.rules.documents import DECLARATIONS_CACHED
 
 
 def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Declaration:
@@ -17,7 +19,7 @@ def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Dec
 
     Call it before adding constraints, which would inherit the notes of former constraints with their names.
     """
-    fields = []
+    fields, declared = [], {each.name for each in declaration.fields}
     for field in declaration.fields:
         names = {each.name for each in declaration.references if each.fields[0][0] == field.name}
         kept = field if field.name in declaration.primary_key[:1] else field.with_note("key")
@@ -25,8 +27,28 @@ def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Dec
             kept.with_note("deferred", *names.intersection(field.notes("deferred")))
             .with_note("actions", *[each for each in field.notes("actions") if each[3:] in names])
             .with_note("unique", *set(field.notes("unique")).difference(ended_indexes))
+            .with_note("without", *set(field.notes("without")) - declared)
         )
     return replace(declaration, fields=tuple(fields))
+
+
+@lru_cache(DECLARATIONS_CACHED)
+def dropped_columns(declaration: Declaration | None) -> frozenset[str]:
+    """The names of the columns that DROP COLUMN in PostgreSQL's dialect has dropped."""
+    fields = () if declaration is None else declaration.fields
+    names = frozenset(name for each in fields for name in each.notes("without"))
+    return names.difference(each.name for each in fields)
+
+
+def with_dropped(declaration: Declaration, names: Collection[str]) -> Declaration:
+    """Note dropped columns on fields that have room. Those of the key come first, because they stay."""
+    fields = {each.name: each for each in declaration.fields}
+    for name in sorted(names):
+        hosts = [fields[each] for each in (*declaration.primary_key, *fields)]
+        noted = [each.with_note("without", *each.notes("without"), name) for each in hosts]
+        host = min(noted, key=lambda each: max(len(each.default), DEFAULT_LENGTH_MAX // 2))
+        fields[host.name] = host
+    return replace(declaration, fields=tuple(fields.values()))
 
 
 def retyped(old: Field, new: Field) -> Field:

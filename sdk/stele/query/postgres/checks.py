@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from datetime import time
 from decimal import Decimal
 from math import inf
@@ -25,14 +25,6 @@ _ALLOWED = (
     "OR, NOT, length(), and +, - and * of exact numbers"
 )
 _CASTS = "this CHECK needs a cast that could change a column's value: compare values of one type"
-_ROUNDING = (
-    "this CHECK compares numbers exactly, whereas PostgreSQL first rounds to a float, so they can differ on "
-    "nearly equal numbers: compare values of one type"
-)
-_PADDING = (
-    "this CHECK counts the trailing spaces of a varchar, which PostgreSQL ignores beside a char: compare "
-    "values of one type"
-)
 
 # These match the names of routines, which `casts.applied` makes of the types that the analyzer has chosen.
 _EXACT = r"(?:smallint|integer|bigint|numeric)(?:\([0-9,]+\))?"
@@ -40,7 +32,6 @@ _is_arithmetic = re.compile(rf"[-+*]\({_EXACT}(?:, {_EXACT})?\) \w+").fullmatch
 _is_length = re.compile(r"(?:char_|character_)?length\((?:text|character)|cardinality\(").match
 _keeps_value = re.compile(rf"cast\({_EXACT}\) numeric|cast\(real\) double precision").fullmatch
 _to_float = re.compile(rf"cast\(({_EXACT})\) (real|double precision)").fullmatch
-_to_char = re.compile(r"cast\(character varying(?:\(\d+\))?\) character").fullmatch
 
 _INTEGER_DIGITS = {"int2": 5, "int4": 10, "int8": 19}
 
@@ -50,28 +41,18 @@ class _Analyzer(ExpressionAnalyzer):
         raise Invalid(NOT_SUPPORTED, "cannot use subquery in check constraint", node.at)
 
 
-def condition_of(
-    node: syntax.Node, table: str, fields: Sequence[Field], warn: Callable[[str], None]
-) -> Condition:
-    """Convert a CHECK expression to a declaration's condition. Raises Invalid.
-
-    Calls `warn` if PostgreSQL could judge a row differently.
-    """
+def condition_of(node: syntax.Node, table: str, fields: Sequence[Field]) -> Condition:
+    """Convert a CHECK expression to a declaration's condition. Raises Invalid."""
     columns = tuple([Column(each.name, Typed(exact(each.name), of_field(each))) for each in fields])
     scope = Scope(Namespace((Range(table, columns),), columns), clause="check constraints")
-    return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields}, warn)
+    return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields})
 
 
-def _term(
-    node: tree.Node,
-    fields: Mapping[str, Field],
-    warn: Callable[[str], None],
-    compared: Sequence[tree.Node] = (),
-) -> Condition:
+def _term(node: tree.Node, fields: Mapping[str, Field], compared: Sequence[tree.Node] = ()) -> Condition:
     """Convert one node of a CHECK to a condition. `compared` has all operands of the node's parent."""
 
     def operation(name: str, operands: Sequence[tree.Node]) -> Condition:
-        terms = [_term(each, fields, warn, operands) for each in operands]
+        terms = [_term(each, fields, operands) for each in operands]
         return Condition(cast("Operator", name.lower()), tuple(terms))
 
     match node:
@@ -106,11 +87,8 @@ def _term(
         case tree.Call(name, operands) if _is_length(name):
             return operation("length", operands)
         case tree.Call(name, (operand,)) if name.startswith("cast("):
-            term = _term(operand, fields, warn)
+            term = _term(operand, fields)
             if _keeps_value(name) or _rounds_harmlessly(name, term, fields, compared):
-                return term
-            if _to_float(name) or _to_char(name):
-                warn(_PADDING if _to_char(name) else _ROUNDING)
                 return term
             raise Invalid(NOT_SUPPORTED, _CASTS, node.at)
     raise Invalid(NOT_SUPPORTED, _ALLOWED, node.at)

@@ -37,7 +37,7 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
-from stele.rules.redeclaration import pruned
+from stele.rules.redeclaration import dropped_columns, pruned, with_dropped
 from stele.rules.references import References
 from stele.rules.table import TableEntry
 
@@ -125,6 +125,8 @@ class TableDraft:
         if name.text in self._former_columns():
             raise unsupported("dropping and adding a column in one statement", name.at)
         self.change(fields=(*self.declared.fields, _checked(replace(field, name=name.text), name.at)))
+        if name.text in dropped_columns(self.table.declaration):
+            self.declared = pruned(self.declared)
 
     def change_column(self, name: Identifier, new: Field) -> None:
         if name.text in self.declared.primary_key and not new.not_null:
@@ -190,7 +192,7 @@ class TableDraft:
         self._restarts.append(Restart(self.table.name, name.text, number))
 
     def drop_column(self, name: Identifier) -> None:
-        """Drop a column with its constraints and indexes. Documents keep their values."""
+        """Drop a column with its constraints and indexes. Each row keeps its value until its next write."""
         field, declared = self.column(name), self.declared
         if name.text in declared.primary_key or len(declared.fields) == 1:
             raise unsupported("dropping the only column, or a column of the primary key,", name.at)
@@ -201,7 +203,7 @@ class TableDraft:
                 [each for each in declared.references if all(path[0] != name.text for path in each.fields)]
             ),
         )
-        self.declared = pruned(self.declared)
+        self.declared = pruned(with_dropped(self.declared, [name.text, *field.notes("without")]))
         for index in self.table.indexes:
             paths = [*index.fields, *filter(None, [index.sum])]
             if any(folded(path_of(each)[0]) == folded(name.text) for each in paths):
@@ -236,7 +238,7 @@ class TableDraft:
         return self._free_name(columns, suffix, taken) if name is None else name.text
 
     def add_check(self, name: Identifier | None, node: syntax.Node, warn: Callable[[str], None]) -> None:
-        condition = condition_of(node, self.table.name, self.declared.fields, warn)
+        condition = condition_of(node, self.table.name, self.declared.fields)
         columns = columns_of(condition)
         check = Check(self._constraint_name(name, columns if len(columns) == 1 else (), "check"), condition)
         for each in (self.table.declaration or Declaration()).checks:
