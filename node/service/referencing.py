@@ -1,13 +1,19 @@
-"""Checks a table's foreign keys on the leader, before the table is created, altered or restored."""
+"""Checks a table's foreign keys on the leader, before a definition or a write of the table."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from msgspec.structs import replace
 
 from node.access.roles import Permission, Principal, require
+from node.ledger.transaction import Transaction
 from node.problems import Problem
+from node.query.messages import Write
 from node.service.statement_tables import tables_of
-from node.service.stored_refusals import without_referrer
+from node.service.stored_refusals import Concealed, without_referrer
+from stele.query.postgres.key_names import delete_action
+from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import Declaration, Reference
 from stele.rules.errors import RuleBroken
 from stele.rules.references import references_of
@@ -46,24 +52,30 @@ def check_targets(
         raise concealed(Problem(error.code, str(error))) from error
 
 
-class _Concealed(Problem):
-    """An error that hides the name of a referencing table. `whole` keeps the original error."""
+def check_actions(transaction: Transaction, writes: Iterable[Write]) -> None:
+    """Raise Problem if a transaction both deletes and writes a row whose delete has an action.
 
-    def __init__(self, whole: Problem, detail: str, referrer: str) -> None:
-        super().__init__(whole.slug, detail)
-        self.members = {name: value for name, value in whole.members.items() if name != "field"}
-        self.whole, self.referrer = whole, referrer
+    The commit refuses a delete from a referenced table. But it sees only the outcome of both writes, and
+    would succeed without the action, such as CASCADE.
+    """
+    referrers = transaction.view.references.referrers
+    for each in writes:
+        for entry, reference in referrers.get(each.table, ()):
+            action = delete_action(entry.declaration, reference.name)
+            if action != "NO ACTION" and transaction.reverses(each.table, each.key, each.document):
+                detail = f"ON DELETE {action} is not supported: update the row instead of deleting it"
+                raise Problem("query-invalid", detail, sqlstate=NOT_SUPPORTED)
 
 
 def concealed(problem: Problem) -> Problem:
     """A refusal without the name of a referencing table, which the sender may not know."""
     found = without_referrer(problem.detail)
-    return problem if found is None else _Concealed(problem, *found)
+    return problem if found is None else Concealed(problem, *found)
 
 
 def revealed(problem: Problem, principal: Principal, ledger: str) -> Problem:
     """Restore the referencing table's name in a foreign key error, if the principal may use the table."""
-    if not isinstance(problem, _Concealed):
+    if not isinstance(problem, Concealed):
         return problem
     is_known = any(principal.may(each, ledger, problem.referrer) for each in _KNOWING)
     return problem.whole if is_known else problem

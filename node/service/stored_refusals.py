@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 
 from node.problems import Problem
+from stele.query.postgres.advice import DELETES
 from stele.rules.declaration import Declaration, path_text, quoted
 from storage.store import Store
 
@@ -25,6 +26,15 @@ _NAMING_REFERRER = (
     re.compile(r"(table '[\w-]+' cannot [a-z ]+), because table '([\w-]+)' references it: .*", re.S),
 )
 """Match foreign key errors from `References`. Groups: what was refused, and the referencing table."""
+
+
+class Concealed(Problem):
+    """An error that hides the name of a referencing table. `whole` keeps the original error."""
+
+    def __init__(self, whole: Problem, detail: str, referrer: str) -> None:
+        super().__init__(whole.slug, detail)
+        self.members = {name: value for name, value in whole.members.items() if name != "field"}
+        self.whole, self.referrer = whole, referrer
 
 
 def without_referrer(message: str) -> tuple[str, str] | None:
@@ -45,10 +55,17 @@ def with_names(problem: Problem, store: Store, ledger: str) -> Problem:
 
     The client may see the names, because its own write was to that table.
     """
-    found = re.fullmatch(_TEXTS[problem.slug], problem.detail, re.S) if problem.slug in _TEXTS else None
-    if found is None:
-        return problem
-    named = found.groupdict()
+    if isinstance(problem, Concealed):  # A refused delete.
+        whole = problem.whole
+        _add_names(whole, store, ledger, {"table": problem.referrer, "field": whole.members.get("field", "")})
+        for each in (problem, whole):
+            each.detail += f"; {DELETES}"
+    elif problem.slug in _TEXTS and (found := re.fullmatch(_TEXTS[problem.slug], problem.detail, re.S)):
+        _add_names(problem, store, ledger, found.groupdict())
+    return problem
+
+
+def _add_names(problem: Problem, store: Store, ledger: str, named: dict[str, str]) -> None:
     declared = store.declaration(ledger, named["table"]) or Declaration()
     references = [
         each.name
@@ -58,4 +75,3 @@ def with_names(problem: Problem, store: Store, ledger: str) -> Problem:
     problem.members["table"] = named["table"]
     if constraint := references[0] if len(references) == 1 else named.get("index"):
         problem.members["constraint"] = constraint
-    return problem

@@ -1,11 +1,16 @@
 """With stele.commit_in_parts, a transaction is committed in parts, and errors say what stays."""
 
+from dataclasses import replace
+
 import psycopg
 import pytest
 
 from stele.client.queries.postgres import Statement
+from stele.gateway.backfill import BATCH_ROWS_MAX
 from stele.gateway.parts import parts_of
+from stele.gateway.transactions import Transactions
 from tests.gateway.conftest import running_gateway
+from tests.gateway.test_connections import in_thread
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
@@ -161,6 +166,52 @@ def test_a_savepoint_neither_undoes_a_part_nor_revives_a_lost_one(parts, other):
     other.execute(values(1, 1))
     assert failure(parts.execute, "CREATE TABLE v (id int)")[0] == "40001"
     assert failure(parts.execute, "ROLLBACK TO b")[0] == failure(parts.commit)[0] == "0A000"
+
+
+@pytest.mark.parametrize(
+    "statement", [values(1001, 6000), "ALTER TABLE t ADD w int DEFAULT 1"], ids=["insert", "fill"]
+)
+def test_a_cancellation_stops_a_statement_between_its_parts(database, other, monkeypatch, statement):
+    def note_and_cancel(self, written, **options):
+        note(self, written, **options)
+        if written.counts["INSERT"] or written.counts["UPDATE"]:
+            self._cancellation.cancel()
+
+    other.execute(values(1, 1000))
+    note = Transactions._note_committed
+    monkeypatch.setattr(Transactions, "_note_committed", note_and_cancel)
+    with (
+        in_thread(database.endpoint, commits_in_parts=True) as port,
+        psycopg.connect(replace(database, port=port).dsn, autocommit=True) as connection,
+    ):
+        sqlstate, message = failure(connection.execute, statement)
+    assert (sqlstate, "stay committed" in message) == ("57014", True)
+    if statement.startswith("INSERT"):
+        assert count(other) == 2000
+    else:
+        assert other.execute("SELECT count(w) FROM t").fetchone() == (BATCH_ROWS_MAX,)
+
+
+@pytest.mark.parametrize(
+    ("key", "conflict"),
+    [
+        ("'01'", "(id) DO UPDATE SET v = 'x'"),
+        ("3 - 2", "ON CONSTRAINT t_pkey DO UPDATE SET v = 'x'"),
+        ("1.2", "(id) DO UPDATE SET v = %(v)s WHERE t.id > 0"),
+    ],
+)
+def test_an_upsert_in_parts_refuses_a_key_in_two_spellings(parts, other, key, conflict):
+    upsert = f"{values(1, 1000)}, ({key}, %(v)s) ON CONFLICT {conflict}"
+    assert (failure(parts.execute, upsert, {"v": "v"})[0], count(other)) == ("21000", 0)
+    parts.rollback()
+    assert parts.execute(upsert.replace(key, "1001"), {"v": "v"}).rowcount == 1001
+
+
+def test_the_gateway_reports_its_settings_to_a_pooler(parts):
+    parts.execute(f"SET {SETTING} = off")
+    assert [*map(parts.info.parameter_status, (SETTING, "stele.cosigned"))] == ["off", "off"]
+    parts.rollback()
+    assert parts.info.parameter_status(SETTING) == "on"
 
 
 def test_a_gateway_can_give_the_setting_to_all_connections(database):

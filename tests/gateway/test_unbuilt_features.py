@@ -31,7 +31,7 @@ from django.db import IntegrityError, transaction
 
 with transaction.atomic():
     Account.objects.create(name="new")
-    with suppress(IntegrityError), transaction.atomic():
+    with suppress(IntegrityError):
         Account.objects.get(name="old").delete()
 """
 
@@ -62,13 +62,6 @@ class Project:
 
 
 @pytest.fixture
-def warnings(database):
-    """A function that counts the test's lines in the gateway's log."""
-    before = database.log().count("\n")
-    return lambda: database.log().count("\n") - before
-
-
-@pytest.fixture
 def project(database, tmp_path):
     made = Project(tmp_path, database.dsn)
     assert not made.manage("makemigrations", "bank")
@@ -77,19 +70,16 @@ def project(database, tmp_path):
     return made
 
 
-def test_django_sees_a_refused_delete_and_drops_the_foreign_key(project, warnings):
-    uncaught = OPEN_AND_CLOSE.replace("suppress(IntegrityError), ", "")
-    assert "IntegrityError" in project.manage("shell", "-c", uncaught)
-    assert not project.manage("shell", "-c", OPEN_AND_CLOSE)
-    assert (project.names(), warnings()) == (["old", "new"], 0)
-    without_savepoint = OPEN_AND_CLOSE.replace(", transaction.atomic()", "")
-    assert not project.manage("shell", "-c", without_savepoint)
-    assert (project.names(), warnings()) == (["old", "new"], 1)
+def test_django_sees_a_refused_delete_and_drops_the_foreign_key(project):
+    error = project.manage("shell", "-c", OPEN_AND_CLOSE)
+    assert "IntegrityError" in error
+    assert "db_constraint=False" in error
+    assert project.names() == ["old"]
 
     project.edit("models.PROTECT", "models.PROTECT, db_constraint=False")
     assert not project.manage("migrate")
     assert not project.manage("shell", "-c", OPEN_AND_CLOSE)
-    assert project.names() == ["new", "new"]
+    assert project.names() == ["new"]
 
 
 def test_django_renames_a_field_and_a_model_and_keeps_their_names_in_the_database(project):
@@ -107,24 +97,26 @@ def test_django_renames_a_field_and_a_model_and_keeps_their_names_in_the_databas
 
 
 DEFERRED = "DEFERRABLE INITIALLY DEFERRED"
-REFUSED = "INSERT INTO t VALUES (2); DELETE FROM t"
+CASCADE = f"ON DELETE CASCADE {DEFERRED}"
+DELETE, PUT_BACK = "DELETE FROM t WHERE id = 1", "INSERT INTO t VALUES (1)"
 
 
 @pytest.mark.parametrize(
-    ("keys", "statements", "warns", "commit", "rows"),
+    ("keys", "statements", "outcomes", "rows"),
     [
-        ([DEFERRED, f"ON UPDATE RESTRICT {DEFERRED}"], [REFUSED], True, "23503", 1),
-        ([DEFERRED], ["DELETE FROM t"], False, "ROLLBACK", 1),
-        ([DEFERRED, ""], [REFUSED], False, "ROLLBACK", 1),
-        ([f"ON DELETE RESTRICT {DEFERRED}"], [REFUSED], False, "ROLLBACK", 1),
-        ([DEFERRED], [REFUSED.replace(";", "; SAVEPOINT s;"), "ROLLBACK TO s"], False, "COMMIT", 2),
-        ([DEFERRED], [f"SAVEPOINT s; {REFUSED}", "ROLLBACK TO s; SELECT 1 / 0"], True, "ROLLBACK", 1),
-        ([DEFERRED], [REFUSED, "BEGIN"], True, "23503", 1),
+        ([DEFERRED, f"ON UPDATE RESTRICT {DEFERRED}"], [DELETE, "TABLE t"], "DELETE 1, SELECT 1, 23503", [1]),
+        ([CASCADE], [DELETE], "DELETE 1, 23503", [1]),
+        ([DEFERRED, ""], [DELETE], "23503, ROLLBACK", [1]),
+        ([f"ON DELETE RESTRICT {DEFERRED}"], [DELETE], "23503, ROLLBACK", [1]),
+        ([DEFERRED], [f"SAVEPOINT s; {DELETE}", "ROLLBACK TO s"], "SAVEPOINT, ROLLBACK, COMMIT", [1, 2]),
+        ([DEFERRED], [f"SAVEPOINT s; {DELETE}", "RELEASE s"], "SAVEPOINT, RELEASE, 23503", [1]),
+        ([DEFERRED], [DELETE, PUT_BACK], "DELETE 1, INSERT 0 1, COMMIT", [1, 2]),
+        ([CASCADE], [DELETE, PUT_BACK], "DELETE 1, 0A000, ROLLBACK", [1]),
+        ([CASCADE], ["DELETE FROM t WHERE id = 2"], "0A000, ROLLBACK", [1]),
+        ([], ["SAVEPOINT cockroach_restart", "RELEASE cockroach_restart"], "0A000, 25P02, ROLLBACK", [1]),
     ],
 )
-def test_a_delete_that_postgres_refuses_later_costs_no_writes_in_silence(
-    database, warnings, keys, statements, warns, commit, rows
-):
+def test_a_refusal_comes_where_the_program_expects_it(database, keys, statements, outcomes, rows):
     def outcome(statement):
         try:
             return connection.execute(statement).statusmessage
@@ -136,12 +128,20 @@ def test_a_delete_that_postgres_refuses_later_costs_no_writes_in_silence(
         for number, key in enumerate(keys):
             connection.execute(f"CREATE TABLE r{number} (t int REFERENCES t {key})")
         connection.execute("INSERT INTO t VALUES (1)")
-        notices = []
-        connection.add_notice_handler(notices.append)
-        outcomes = [outcome(each) for each in ("BEGIN", *statements, "COMMIT")]
-        assert (outcomes[1], outcomes[-1]) == ("23503", commit)
-        assert len(notices) == warnings() == warns
-        assert connection.execute("SELECT count(*) FROM t").fetchone() == (rows,)
+        connection.execute("BEGIN; INSERT INTO t VALUES (2)")
+        assert ", ".join(map(outcome, [*statements, "COMMIT"])) == outcomes
+        assert [each for (each,) in connection.execute("TABLE t")] == rows
+
+
+def test_a_deferred_key_names_itself_and_the_remedy(database):
+    with psycopg.connect(database.dsn, autocommit=True) as connection:
+        connection.execute("CREATE TABLE t (id int PRIMARY KEY)")
+        connection.execute(f"CREATE TABLE r (t int CONSTRAINT late REFERENCES t {DEFERRED})")
+        connection.execute(PUT_BACK)
+        for statement in (DELETE, f"BEGIN; {DELETE}; COMMIT"):
+            with pytest.raises(psycopg.errors.ForeignKeyViolation, match="db_constraint") as raised:
+                connection.execute(statement)
+            assert (raised.value.diag.table_name, raised.value.diag.constraint_name) == ("r", "late")
 
 
 def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):

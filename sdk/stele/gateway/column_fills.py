@@ -36,7 +36,7 @@ from stele.wire.postgres import command_tag
 _PASSES_MAX = 3
 _OF_EACH_ATTEMPT = ("timestamptz", "timestamp", "uuid")
 """The types whose defaults Django computes anew for each attempt, as for `auto_now_add`."""
-_OTHER_WRITERS = "writes in PartiQL or over HTTP get no default, so make them set the columns, and then "
+_OTHER_WRITERS = "puts and bulk loads get no default, so make them set the columns, and then "
 _WITHOUT_DEFAULT = "add a nullable column without a default (Django: null=True)"
 
 
@@ -197,7 +197,7 @@ async def _finish(session: Session, statement: Statement, new: NewColumns) -> Pa
     begun = [_as_begun(session, each, defaults[each.name] or each.plain_default) for each in fields]
     added_seq = int(marker.name.removeprefix(new.marker))
     fill = Backfill(session, table.name, fields, await defaults_of(session, begun), added_seq)
-    # Writes in other dialects get no defaults, so they can add rows behind the scan.
+    # Puts get no defaults, so they can add rows behind the scan.
     for _ in range(_PASSES_MAX):
         if not await fill.run():
             break

@@ -209,7 +209,7 @@ def _set_role(words: Words) -> Command:
 
 def _reset(words: Words) -> Command:
     if words.accept("all"):
-        return _doing("RESET", Session.reset_settings)
+        return _doing("RESET", lambda session: session.settings.reset_all())
     if words.accept("role", "session authorization"):
         return _doing("RESET")
     name = _setting(words)
@@ -237,7 +237,7 @@ def _discard(words: Words) -> Command:
     async def run(session: Session, _: Row) -> Batch:
         if session.transactions.in_block or session.transactions.has_begun:
             raise Refusal(IN_TRANSACTION, "DISCARD ALL cannot run inside a transaction block")
-        session.reset_settings()
+        session.settings.reset_all()
         session.registry.close_statements()
         await session.registry.close_portals()
         await session.transactions.end(commit=True)

@@ -1,9 +1,4 @@
-"""Runs one connection's statements: in the gateway, in the catalogue, or in the ledger.
-
-An upsert that is committed in parts can have the same key in two parts. The gateway notices that repeat only
-if the statement uses `ON CONFLICT (columns) DO UPDATE` without `WHERE`, and both keys are constants or
-parameters with the same spelling.
-"""
+"""Runs one connection's statements: in the gateway, in the catalogue, or in the ledger."""
 
 from __future__ import annotations
 
@@ -30,15 +25,12 @@ from stele.gateway.errors import (
     unsupported,
 )
 from stele.gateway.limits import PARAMETERS_MAX
-from stele.gateway.parts import ADVICE, may_fit_whole, parts_of, proposed_keys
+from stele.gateway.parts import ADVICE, check_keys_differ, may_fit_whole, parts_of
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row, memory_bytes_of
 from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.constraints import FOREIGN_KEY_VIOLATION
-from stele.query.postgres.key_names import defers_deletes
-from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.statement import locks_table, parse, reads_table
 from stele.query.postgres.syntax import Query
@@ -266,9 +258,6 @@ class Executor:
         except SteleError as error:
             if parts and error.slug in ("query-too-large", "transaction-too-large"):
                 return await self._insert_parts(portal, parts)
-            has_writes = self._transactions.in_block and self._transactions.writes
-            if command == "DELETE" and has_writes and await self._is_early(error):
-                self._transactions.note_early_failure(refusal_of(error))
             may_fill = command == "UPDATE" and in_parts and error.slug == "query-too-large"
             if may_fill and (part := await column_fills.fill_nulls(self._session, statement)) is not None:
                 return part
@@ -276,14 +265,6 @@ class Executor:
                 detail = f"the INSERT has more rows than a transaction takes: split it, or {ADVICE}"
                 raise Refusal(LIMIT_EXCEEDED, detail) from error
             raise
-
-    async def _is_early(self, error: SteleError) -> bool:
-        """Whether a foreign key has refused a delete that PostgreSQL would check only at the commit."""
-        problem = error.problem
-        if problem is None or problem.sqlstate != FOREIGN_KEY_VIOLATION or problem.table is None:
-            return False
-        referrer = await self._session.ledger.table(problem.table)
-        return defers_deletes(referrer.declaration, problem.constraint or "")
 
     async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
         transactions, defines = self._transactions, first_word(statement.text) in DEFINING
@@ -315,20 +296,13 @@ class Executor:
         return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
 
     async def _check_keys_differ(self, parts: Sequence[Statement]) -> None:
-        """Refuse a split upsert if two of its batches have the same key. A node sees only one at a time."""
-        seen: set[object] = set()
-        for part in parts if "conflict" in parts[0].text.lower() else ():
-            upsert = await asyncio.to_thread(_syntax, Prepared(part.text, 0, []))
-            if not isinstance(upsert, Insert) or not (upsert.on_conflict and upsert.on_conflict.assignments):
-                return
-            columns = [each.text for each in upsert.columns]
-            if not columns:
-                table = await self._statements.describe(f"TABLE {quote_ident(upsert.table.name.text)}")
-                columns = [each.name for each in table.columns]
-            keys = proposed_keys(upsert, columns, part.parameters)
-            if keys & seen:
-                raise Refusal("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time")
-            seen |= keys
+        """Refuse a split upsert if two of its parts have the same key. A node sees only one at a time."""
+        if "conflict" not in parts[0].text.lower():
+            return
+        upsert = await asyncio.to_thread(_syntax, Prepared(parts[0].text, 0, []))
+        if isinstance(upsert, Insert) and upsert.on_conflict and upsert.on_conflict.assignments:
+            table = await self._session.ledger.table(upsert.table.name.text)
+            await asyncio.to_thread(check_keys_differ, parts, upsert.on_conflict, table)
 
     def _batch(self, part: Part) -> Batch:
         for warning in part.warnings:

@@ -12,14 +12,17 @@ from stele.client.errors import counted
 from stele.client.queries.postgres import Statement
 from stele.gateway.errors import Refusal
 from stele.gateway.settings import COMMIT_IN_PARTS
-from stele.query.postgres import arrays, syntax
+from stele.query.postgres import arrays
+from stele.query.postgres.constraints import Unique, mark_of, uniques_of
+from stele.query.postgres.new_columns import proposed_rows
 from stele.query.postgres.sqlstates import Failed, Invalid
 from stele.query.postgres.tokens import spans, tokenize
-from stele.query.postgres.write_parser import Insert
-from stele.wire.postgres import OUTCOME_UNKNOWN, SERIALIZATION_FAILURE
+from stele.query.postgres.write_parser import OnConflict
+from stele.query.syntax.schema import Index, Table
+from stele.wire.ledgers import TableInfo
+from stele.wire.postgres import OUTCOME_UNKNOWN, PARTLY_COMMITTED, SERIALIZATION_FAILURE
 
 ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
-PARTLY_COMMITTED = "25000"
 FAILED_TRANSACTION = "25P02"
 PART_ROWS_MAX = 1_000
 """The most rows in one commit of a split write. It equals the server's limit for a transaction."""
@@ -163,27 +166,24 @@ def _parts_of_arrays(insert: Statement) -> list[Statement]:
     return [part(first) for first in range(0, rows, PART_ROWS_MAX)] if rows > PART_ROWS_MAX else []
 
 
-def proposed_keys(upsert: Insert, columns: Sequence[str], parameters: Sequence[str | None]) -> set[object]:
-    """The ON CONFLICT keys of an upsert's rows, if they are constants or parameters; not normalised."""
-    conflict = upsert.on_conflict
-    if conflict is None or not conflict.assignments or conflict.where or not isinstance(upsert.rows, tuple):
-        return set()
-
-    def text_of(node: syntax.Node | None) -> object:
-        match node:
-            case syntax.Cast():
-                return text_of(node.operand)
-            case syntax.Parameter():
-                return parameters[node.index]
-            case syntax.Constant():
-                return node.value
-            case syntax.Number():
-                return node.text
-        return None
-
-    rows = [dict(zip(columns, row, strict=False)) for row in upsert.rows]
-    keys = [tuple([text_of(row.get(each.text)) for each in conflict.columns]) for row in rows]
-    return {key for key in keys if key and None not in key}
+def check_keys_differ(parts: Sequence[Statement], conflict: OnConflict, table: TableInfo) -> None:
+    """Raise Refusal if two rows of a split upsert have equal values in the columns of its ON CONFLICT."""
+    indexes = tuple([Index(each.name, tuple(each.fields), each.unique) for each in table.indexes])
+    uniques = uniques_of(Table(table.name, indexes, declaration=table.declaration))
+    named = [each for each in uniques if conflict.constraint and each.name == conflict.constraint.text]
+    unique = named[0] if named else Unique("", tuple([each.text for each in conflict.columns]))
+    seen: set[object] = set()
+    for part in parts:
+        ons = [at for kind, value, at, _ in spans(part.text) if (kind, value.lower()) == ("name", "on")]
+        insert = _with_text(part, part.text[: ons[0]])
+        try:
+            rows = proposed_rows(table.name, table.declaration, *insert)
+        except (Failed, Invalid) as error:
+            raise Refusal(error.sqlstate, str(error)) from error
+        marks = {mark_of(unique, each) for each in rows} - {None}
+        if marks & seen:
+            raise Refusal("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time")
+        seen |= marks
 
 
 def _with_text(statement: Statement, text: str) -> Statement:

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from stele.client.queries.postgres import Statement
-from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
+from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
 from stele.gateway.limits import SAVEPOINTS_MAX
 from stele.gateway.parts import Tally
 from stele.gateway.settings import Values
@@ -67,6 +67,13 @@ class Savepoints:
         return bool(self._stack)
 
     def add(self, savepoint: Savepoint) -> None:
+        if savepoint.name == "cockroach_restart":
+            raise Refusal(
+                NOT_SUPPORTED,
+                "the savepoint cockroach_restart is not supported: CockroachDB's clients take its release "
+                "for the commit, and ignore a failed COMMIT. Use a client for PostgreSQL (golang-migrate: "
+                "the URL pgx4://), and repeat a transaction after the SQLSTATE 40001",
+            )
         self.has_overflowed = len(self._stack) >= SAVEPOINTS_MAX
         if self.has_overflowed:
             raise too_many_savepoints()

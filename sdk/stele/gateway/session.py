@@ -15,7 +15,7 @@ from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import INVALID_VALUE, NOT_SUPPORTED, Refusal
 from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Columns, Row, StatementRegistry
-from stele.gateway.settings import COSIGNED, Settings
+from stele.gateway.settings import Settings
 from stele.gateway.transactions import Transactions
 from stele.query.postgres.key_names import key_name, noted_names
 from stele.rules.keys import key_fields
@@ -51,13 +51,6 @@ class Session:
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):
             self._send_notice(Refusal(sqlstate, message), severity)
-
-    def reset_settings(self) -> None:
-        was_cosigned = self.settings[COSIGNED] == "on"
-        self.settings.reset_all()
-        if was_cosigned and self.settings[COSIGNED] == "off":
-            advice = "set it again, or start the gateway with --cosigned"
-            self.notify("WARNING", "01000", f"{COSIGNED} is now off, so reads are not verified: {advice}")
 
     async def ping(self) -> None:
         """Raise Unauthenticated if the connection's token is no longer valid.

@@ -124,7 +124,7 @@ _KNOWN = {
     "is_superuser": _Setting("off"),
     "jit": _Setting("off", boolean),
     "lc_collate": _Setting("C"),
-    "lc_ctype": _Setting("C"),
+    "lc_ctype": _Setting("C.UTF-8"),
     "lock_timeout": _Setting("0", _duration),
     "max_identifier_length": _Setting("63"),
     "max_index_keys": _Setting("32"),
@@ -149,6 +149,7 @@ _REPORTED = (
     *("application_name", "client_encoding", "DateStyle", "default_transaction_read_only", "in_hot_standby"),
     *("integer_datetimes", "IntervalStyle", "is_superuser", "server_encoding", "server_version"),
     *("session_authorization", "standard_conforming_strings", "TimeZone"),
+    *(COMMIT_IN_PARTS, COSIGNED),  # A pooler can keep only the reported settings for each client.
 )
 
 
@@ -240,10 +241,10 @@ class Settings:
 
     def reset_all(self) -> None:
         kept = {name: self[name] for name in OF_TRANSACTION}
-        self.values = Values({**self._initial, **kept}, self._initial)
+        self.roll_back(Values({**self._initial, **kept}, self._initial))
 
     def roll_back(self, earlier: Values) -> None:
-        """Restore earlier settings, but never turn stele.cosigned off: a retried read would be unverified."""
+        """Restore earlier settings, but never turn stele.cosigned off: later reads would be unverified."""
         pairs = zip(earlier, self.values, strict=True)
         self.values = Values(
             *[{**old, COSIGNED: "on"} if new[COSIGNED] == "on" else old for old, new in pairs]

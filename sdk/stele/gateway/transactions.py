@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import logging
+import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from pygwire import TransactionStatus
@@ -27,7 +27,6 @@ NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
 DEFINITION_NOT_ALONE = f"CREATE, ALTER and DROP must be alone in a transaction: commit first, or {ADVICE}"
 _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
-_logger = logging.getLogger("stele.gateway")
 
 
 class Transactions:
@@ -51,8 +50,6 @@ class Transactions:
         self._savepoints = Savepoints()
         self._not_undone = ""
         """Why a rollback to a savepoint has left writes. The transaction can then only be rolled back."""
-        self._early_failure: Refusal | None = None
-        """The error that has failed the block, if PostgreSQL would not give it before the commit."""
         self._open: PostgresTransaction | None = None
         """The open ledger transaction, begun on first use.
 
@@ -102,7 +99,7 @@ class Transactions:
             raise Refusal(NO_TRANSACTION, f"{command} can only be used in transaction blocks")
 
     def begin(self) -> None:
-        self.status, self._early_failure = TransactionStatus.IN_TRANSACTION, None
+        self.status = TransactionStatus.IN_TRANSACTION
 
     def set_modes(self, modes: Mapping[str, str]) -> None:
         for name, value in modes.items():
@@ -157,19 +154,7 @@ class Transactions:
         if self._savepoints.has_overflowed:
             return too_many_savepoints()
         has_failed = self.status is TransactionStatus.ERROR_TRANSACTION
-        return self._early_failure if has_failed else self._registry.held_failure()
-
-    def note_early_failure(self, refusal: Refusal) -> None:
-        """Let COMMIT repeat a statement's error, and warn if the error costs the block's other writes.
-
-        A program for PostgreSQL does not expect the error at that statement, so it may catch it by accident.
-        Django then sends ROLLBACK instead of COMMIT, and hides any error of that.
-        """
-        self._early_failure = refusal
-        if self._savepoints.number_to_set(self._written) is None:
-            warning = "a refused delete also undoes the earlier writes of its transaction or savepoint"
-            self._notify("WARNING", "01000", warning)
-            _logger.warning("%s (table %r)", warning, refusal.fields.get("t"))
+        return None if has_failed else self._registry.held_failure()
 
     async def fix_time(self) -> None:
         """Pin now() to the cluster's time, so that it is the same across stele.commit_in_parts' commits."""
@@ -245,6 +230,7 @@ class Transactions:
 
     async def commit_part(self) -> None:
         """Commit the transaction so far. For stele.commit_in_parts."""
+        await asyncio.sleep(0)  # An interruption that has waited for the last commit gets its turn.
         ended, self._open = self._open, None
         written, self._uncommitted = self._uncommitted, Tally()
         if ended is None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
@@ -167,7 +166,6 @@ class Loader:
         return await self._write(await self._write(orphans, lines[:half]), lines[half:])
 
     async def _send(self, lines: list[_Line]) -> None:
-        await asyncio.sleep(0)  # An interruption that has waited for the last commit gets its turn.
         transactions, statement = self._session.transactions, self._insert(lines)
         is_large = self.rows > PART_ROWS_MAX or self._total_length > limits.COPY_ATOMIC_LENGTH_MAX
         is_part = is_large and self._session.settings.commits_in_parts

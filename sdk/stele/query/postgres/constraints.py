@@ -214,10 +214,9 @@ class Constraints:
         )
 
     def _check_deleted(self) -> None:
-        referrers = self._references.referrers.get(self.table.name, ())
-        # As in PostgreSQL, a deferred key is named only if no other key refuses.
-        by_time = sorted(referrers, key=lambda each: defers_deletes(each[0].declaration, each[1].name))
-        for entry, reference in by_time:
+        for entry, reference in self._references.referrers.get(self.table.name, ()):
+            if defers_deletes(entry.declaration, reference.name):
+                continue  # The commit refuses it. A program may catch an earlier error, and lose its writes.
             raise Violation(
                 FOREIGN_KEY_VIOLATION,
                 f'delete on table "{self.table.name}" violates foreign key constraint "{reference.name}" on '

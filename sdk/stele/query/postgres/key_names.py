@@ -33,7 +33,11 @@ def noted_actions(declaration: Declaration | None, name: str) -> list[str]:
     return [each for each in noted_names(declaration, "actions") if each.partition(" ")[2] == name]
 
 
+def delete_action(declaration: Declaration | None, name: str) -> str:
+    """The ON DELETE action of foreign key `name`, such as "CASCADE"."""
+    return ACTIONS[next(iter(noted_actions(declaration, name)), NO_ACTIONS)[1]]
+
+
 def defers_deletes(declaration: Declaration | None, name: str) -> bool:
     """Whether PostgreSQL checks a delete against foreign key `name` only at the commit."""
-    is_restricted = any(ACTIONS.get(each[1]) == "RESTRICT" for each in noted_actions(declaration, name))
-    return name in noted_names(declaration, "deferred") and not is_restricted
+    return name in noted_names(declaration, "deferred") and delete_action(declaration, name) != "RESTRICT"

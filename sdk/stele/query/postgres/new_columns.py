@@ -1,9 +1,10 @@
-"""Find the columns that a migration's statement fills in every row, and compute their values."""
+"""Find the columns that a migration's statement fills in every row, and compute the values of new rows."""
 
 from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Any, NamedTuple, cast
 
 import msgspec
@@ -15,13 +16,17 @@ from stele.query.postgres.columns import constant
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.definitions import DefinitionParser
 from stele.query.postgres.expression_parser import ExpressionParser
+from stele.query.postgres.identity import identity_of, with_identity
 from stele.query.postgres.schema_steps import FILLING
-from stele.query.postgres.statement import plan
+from stele.query.postgres.statement import PostgresPlan, plan
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft
 from stele.query.syntax.schema import Table
 from stele.query.values.answers import Encoded
+from stele.query.values.model import Value
 from stele.rules.declaration import Declaration, Field
+
+_DEFAULT_PLANS_CACHED = 256
 
 
 class NewColumns(NamedTuple):
@@ -129,9 +134,39 @@ def default_values(
     fields: Sequence[Field], context: run.RunContext, time_zone: str
 ) -> Iterator[dict[str, Any]]:
     """Yield what INSERT would store for the columns' defaults, anew for each row. Raises QueryError."""
-    declared = {"t": Declaration(tuple(fields))}
-    insert = plan("INSERT INTO t DEFAULT VALUES", declared, declarations=declared, time_zone=time_zone)
-    tables = {"t": run.Table(lambda: iter(()), lambda key: ())}
     while True:
-        [change] = insert.changed(tables, (), context)
-        yield msgspec.json.decode(cast("Encoded", change.document).payload)
+        yield msgspec.json.decode(default_document(tuple(fields), context, time_zone))
+
+
+def default_document(fields: tuple[Field, ...], context: run.RunContext, time_zone: str = "UTC") -> bytes:
+    """The stored form of a row that has the defaults of these columns. Raises QueryError."""
+    [change] = _default_insert(fields, time_zone).changed({"t": _empty_table()}, (), context)
+    return cast("Encoded", change.document).payload
+
+
+@lru_cache(_DEFAULT_PLANS_CACHED)
+def _default_insert(fields: tuple[Field, ...], time_zone: str) -> PostgresPlan:
+    declared = {"t": Declaration(fields)}
+    return plan("INSERT INTO t DEFAULT VALUES", declared, declarations=declared, time_zone=time_zone)
+
+
+def proposed_rows(
+    table: str,
+    declaration: Declaration | None,
+    insert: str,
+    parameters: Sequence[str | None],
+    parameter_types: Sequence[str | None],
+    time_zone: str,
+) -> list[dict[str, Value]]:
+    """Evaluate the rows of an INSERT … VALUES without constraints and counters. Raises QueryError."""
+    fields = (declaration or Declaration()).fields
+    plain = [with_identity(each, None) if identity_of(each) else each for each in fields]
+    loose = tuple([replace(each, not_null=False) for each in plain])
+    declared = {table: Declaration(loose)}
+    made = plan(insert, declared, declarations=declared, parameter_types=parameter_types, time_zone=time_zone)
+    changes = made.changed({table: _empty_table()}, parameters)
+    return [each.document if fields else {"key": each.key} for each in changes]
+
+
+def _empty_table() -> run.Table:
+    return run.Table(lambda: iter(()), lambda key: ())

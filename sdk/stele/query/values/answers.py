@@ -21,6 +21,8 @@ from stele.rules.documents import rules_of
 
 _UNTYPED = frozenset((str, int, float, bool, type(None)))
 _SHOWN_LENGTH_MAX = 64
+_DIGITS_AS_ZEROS = bytes.maketrans(b"123456789.", b"0" * 10)
+_LONG_NUMBER = b"0" * len(str(INTEGER_MAX))
 
 
 def beyond_json(value: object) -> object:
@@ -51,6 +53,23 @@ def json_of(value: Value) -> bytes:
     if type(value) is dict and float in map(type, value.values()):
         value = {name: as_whole(each) if type(each) is float else each for name, each in value.items()}
     return _encode(as_whole(value) if type(value) is float else value)
+
+
+def may_have_long_number(row: bytes) -> bool:
+    """A fast test of a row's JSON, which is true if `portable` would change the row."""
+    return _LONG_NUMBER in row.translate(_DIGITS_AS_ZEROS)
+
+
+def portable(value: Value) -> Value:
+    """Turn the numbers that a parser with floats would round into decimals, which are texts in JSON."""
+    if type(value) is dict:
+        return {name: portable(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [*map(portable, value)]
+    if type(value) is int and abs(value) > INTEGER_MAX:
+        return DeclaredDecimal(value)
+    is_computed = isinstance(value, Decimal) and not (isinstance(value, IonNumber) and value.stored)
+    return DeclaredDecimal(value) if is_computed and float_of(value) is None else value
 
 
 def types_of(value: Value) -> Any:
