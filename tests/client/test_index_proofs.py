@@ -145,7 +145,8 @@ async def test_an_index_that_is_being_built_has_no_proof(client, monkeypatch):
     ledger = await indexed(client, postings(["ann"] * 2_500))
     with monkeypatch.context() as paused:
         paused.setattr("node.ledger.indexing.Indexing._next", lambda _: None)
-        await ledger.create_index("postings", "by_day", ["day"], provable=True)
+        paused.setattr("node.api.v1.indexes.POLLING_CLIENT_WAIT_S", 0)
+        await ledger._request_index("postings", "by_day", ["day"], unique=False, provable=True, sum=None)
         assert await slug_of(proved(ledger, index="by_day")) == "index-building"
     await ledger.put("postings", "new", FEW["p0"])
 

@@ -3,11 +3,12 @@
 import io
 import itertools
 import pickle
+from contextlib import nullcontext
 from functools import partial
 
 import pytest
 
-from stele.client import BulkLine, ConditionFailed, Invalid, NotFound, Put, SteleError, Update, Write
+from stele.client import BulkLine, ConditionFailed, Invalid, NotFound, OwnWriteConflict, Put, SteleError, Update, Write
 from tests.client.accounts import balances, credit, debit, elsewhere
 
 pytestmark = pytest.mark.system
@@ -107,6 +108,29 @@ async def test_a_function_with_an_iterator_does_not_run_again(books, function, s
     await books.put("t", "b", {"n": 0})
     await books.transact(function(books, list(source("xyz"))))
     assert [each.key async for each in books.scan("cars")] == [*"xyz"]
+
+
+FEES = {
+    "add": lambda books, key: books.add("cars", {}, idempotency_key=key),
+    "statement": lambda books, key: books.query("INSERT INTO cars VALUE {}", idempotency_key=key),
+    "batch": lambda books, key: books.write_many([Write([Put("cars", "fee", {})], idempotency_key=key)]),
+    "load": lambda books, key: books.bulk([BulkLine(data={})], table="cars", idempotency_key=key),
+    "nested": lambda books, key: books.transact(lambda inner: inner.put("cars", "fee", {}), idempotency_key=key),
+}
+
+
+@pytest.mark.parametrize("key", [None, "fee"])
+@pytest.mark.parametrize("fee", FEES.values(), ids=list(FEES))
+async def test_a_rerun_does_not_repeat_a_write_outside_the_transaction(books, fee, key):
+    async def work(transaction):
+        await conflict_once(books, transaction)
+        await fee(books, key)
+        await debit(transaction)
+
+    with nullcontext() if key else pytest.raises(OwnWriteConflict):
+        await books.transact(work)
+    assert [each.version async for each in books.scan("cars")] == [0]
+    assert await balances(books) == [990 if key else 1000, 10]
 
 
 async def test_a_counter_or_a_log_is_no_input(books, tmp_path):

@@ -362,8 +362,8 @@ async def test_a_missing_document_may_be_created_outside(books):
             await tx.get("t", "account")
         except NotFound:
             await books.put("t", "account", {})
-        await books.add("cars", {})
-        await books.query("INSERT INTO cars VALUE {}")
+        await books.add("cars", {}, idempotency_key="add")
+        await books.query("INSERT INTO cars VALUE {}", idempotency_key="insert")
         await books.transact(lambda other: other.get("t", "a"))
         await debit(tx)
 
@@ -423,11 +423,11 @@ async def test_other_writers_cause_reruns_beside_outside_writes(books, read):
     runs = []
 
     async def pay(tx):
-        await books.update("t", "a", set={"seen": True})  # It precedes the snapshot.
+        await books.update("t", "a", set={"seen": True}, idempotency_key="1")  # It precedes the snapshot.
         runs.append(await READS[read](tx))
-        await books.put("t", "log", {})
-        await books.put("cars", "a", {})
-        await books.query("INSERT INTO t VALUE {'note': 1}")
+        await books.put("t", "log", {}, idempotency_key=f"run-{len(runs)}")
+        await books.put("cars", "a", {}, idempotency_key="2")
+        await books.query("INSERT INTO t VALUE {'note': 1}", idempotency_key="3")
         if len(runs) < 3:
             await elsewhere(debit(books))
         await credit(tx)

@@ -167,7 +167,7 @@ class TransactionCommitted(Conflict):
 
 
 class OwnWriteConflict(Conflict):
-    """The function of `transact` wrote outside its transaction, and conflicted with that write.
+    """The function of `transact` wrote outside its transaction, and must not do so again.
 
     The outside write stays, and the transaction was not committed. Do not repeat the call.
     """

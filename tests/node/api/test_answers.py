@@ -76,9 +76,8 @@ def test_streams_end_with_the_connection_for_http_1_0(node: ServedNode, written:
     assert "Transfer-Encoding" not in found
     assert body == node.ask("GET", f"/v1/ledgers/{written}/export?to=1").body
     lines = b'{"key":"a","data":{}}\n' * 3
-    head = (
-        f"POST /v1/ledgers/{written}/bulk?table=cars HTTP/1.0\r\nContent-Length: {len(lines)}\r\n{ending}\r\n"
-    )
+    head = f"POST /v1/ledgers/{written}/bulk?table=cars HTTP/1.0\r\nContent-Length: {len(lines)}\r\n"
+    head += f"Accept: application/x-ndjson\r\n{ending}\r\n"
     assert told(node.raw(head.encode() + lines))[2].endswith(b'{"done":true,"accepted":3,"refused":0}\n')
 
 
@@ -88,7 +87,8 @@ def test_http_1_0_gets_no_half_answer_for_a_whole_one(
     """Acknowledgements that have to wait for the body have a bound, and going past it is an error."""
     monkeypatch.setattr(answers, "HELD_ANSWER_SIZE_BYTES_MAX", 100)
     lines = b'{"key":"a","data":{}}\n' * 2000
-    head = f"POST /v1/ledgers/{written}/bulk?table=cars HTTP/1.0\r\nContent-Length: {len(lines) + 1}\r\n\r\n"
+    head = f"POST /v1/ledgers/{written}/bulk?table=cars HTTP/1.0\r\nContent-Length: {len(lines) + 1}\r\n"
+    head += "Accept: application/x-ndjson\r\n\r\n"
     status, _, body = told(node.raw(head.encode() + lines))
     assert status.startswith("HTTP/1.0 413 ")  # Python 3.13 has renamed the phrase.
     assert b"urn:stele:problem:body-too-large" in body

@@ -142,7 +142,7 @@ def test_an_export_is_whole(nginx: Proxied, ledger: str) -> None:
     assert json.loads(export[0])["to"] == len(export) - 1 == 7
 
 
-@pytest.mark.parametrize("headers", [{}, {"Idempotency-Key": "load"}, {"Expect": "100-continue"}])
+@pytest.mark.parametrize("headers", [{}, {"Accept": "application/x-ndjson"}, {"Expect": "100-continue"}])
 @pytest.mark.parametrize("lines", [0, 1, 8_000])
 def test_a_bulk_load_is_acknowledged_whole(
     nginx: Proxied, ledger: str, headers: Mapping[str, str], lines: int

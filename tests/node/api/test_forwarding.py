@@ -121,7 +121,8 @@ def test_a_load_ends_if_the_connection_to_the_leader_breaks_at_its_end(
 
     monkeypatch.setattr(forward._Body, "_read_on", break_at_the_end)
     with closing(HTTPConnection("127.0.0.1", follower.port, timeout=20)) as sender:
-        sender.request("POST", "/v1/ledgers/books/bulk", b"1\r\n\n\r\n", {"Transfer-Encoding": "chunked"})
+        headers = {"Transfer-Encoding": "chunked", "Accept": "application/x-ndjson"}
+        sender.request("POST", "/v1/ledgers/books/bulk", b"1\r\n\n\r\n", headers)
         with sender.sock.dup() as upload, sender.getresponse() as response:
             assert response.status == 200
             upload.sendall(b"0\r\n\r\n")
@@ -143,9 +144,9 @@ def test_a_load_ends_if_its_sender_leaves_just_as_the_leader_responds(
         return response
 
     monkeypatch.setattr(ClientResponse, "start", start_late)
-    head = b"POST /v1/ledgers/books/bulk?table=cars HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\n"
+    head = b"POST /v1/ledgers/books/bulk?table=cars HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n"
     with socket.create_connection(("127.0.0.1", follower.port)) as sender:
-        sender.sendall(head + b"{")
+        sender.sendall(head + b"Accept: application/x-ndjson\r\n\r\n{")
         assert responded.wait(STARTED_WITHIN_S)
     follower.until_idle()
     leader.until_idle()
@@ -408,6 +409,8 @@ def test_a_bulk_load_streams_through_a_follower(cluster: list[ServedNode]) -> No
     lines = [json.loads(line) for line in answer.body.splitlines()]
     assert [line["line"] for line in lines[:-1]] == list(range(1, 3001))
     assert lines[-1] == {"done": True, "accepted": 3000, "refused": 0}
+    refused = follower.ask("POST", "/v1/ledgers/books/bulk", body + b"nonsense")
+    assert (refused.status, refused.body.endswith(b'"refused":1}\n')) == (422, True)
 
 
 def test_a_sender_who_breaks_off_is_told_by_a_follower_too(cluster: list[ServedNode]) -> None:

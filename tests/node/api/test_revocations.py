@@ -203,7 +203,7 @@ def test_no_line_of_a_bulk_load_is_committed_after_the_revocation(node: Guarded)
     token = node.token("loading", "writer")
     line = b'{"data":{"text":"%b"}}\n' % (b"x" * 1000)
     head = (
-        "POST /v1/ledgers/cars/bulk?table=many HTTP/1.1\r\nHost: x\r\n"
+        "POST /v1/ledgers/cars/bulk?table=many HTTP/1.1\r\nHost: x\r\nAccept: application/x-ndjson\r\n"
         f"Authorization: Bearer {token}\r\nTransfer-Encoding: chunked\r\n\r\n"
     ).encode()
     size = node.journals()["cars"]

@@ -76,7 +76,8 @@ def test_bulk_loads_are_shared(node: Guarded, begin: Begin, monkeypatch: pytest.
     monkeypatch.setattr(v1_bulk, "BULK_LOADS_MAX", 2)
     line = b'{"key":"b","data":{}}\n'
     load = begin(
-        f"POST {bulk} HTTP/1.1\nHost: x\nAuthorization: Bearer {token}\nTransfer-Encoding: chunked\n\n"
+        f"POST {bulk} HTTP/1.1\nHost: x\nAuthorization: Bearer {token}\nTransfer-Encoding: chunked\n"
+        "Accept: application/x-ndjson\n\n"
     )
     load.sendall(b"%x\r\n%b\r\n" % (len(line), line))
     assert load.recv(100).startswith(b"HTTP/1.1 200")

@@ -196,10 +196,11 @@ test("a late step prevents the commit, or learns of it", async () => {
   assert.deepEqual(await balances(), [-1, 0]);
 });
 
-test("options are checked or cause a warning", async () => {
+test("options are checked or refused", async () => {
   const { a, b, debit, balances } = await accounts();
   const warnings = [];
   const ledger = connect({ onWarning: (text) => warnings.push(text) }).ledger(direct.name);
+  const refused = { name: "Invalid" };
   await ledger.transact(async (tx) => {
     const mismatch = { name: "VersionMismatch" };
     await assert.rejects(tx.put("t", a, {}, { ifAbsent: true }), mismatch);
@@ -207,18 +208,18 @@ test("options are checked or cause a warning", async () => {
     await assert.rejects(tx.delete("t", a, { ifVersion: 1 }), mismatch);
     await tx.put("t", `${b}2`, { n: 7 }, { ifAbsent: true });
     await debit(tx, { ifVersion: 0 });
-    assert.deepEqual(warnings, []);
-    await debit(tx, { ifVersion: 0 });
-    await debit(tx, { idempotencyKey: "k" });
-    await tx.get("t", a, { version: 0 });
-    await tx.query("SELECT VALUE 1 FROM [1]", [], { strict: true });
-    await all(tx.scan("t", { prefix: a, asOfSeq: 1 }));
+    await assert.rejects(debit(tx, { ifVersion: 0 }), refused);
+    await assert.rejects(debit(tx, { idempotencyKey: "k" }), refused);
+    await assert.rejects(tx.get("t", a, { version: 0 }), refused);
+    await assert.rejects(tx.query("SELECT VALUE 1 FROM [1]", [], { strict: true }), refused);
+    assert.throws(() => tx.scan("t", { prefix: a, asOfSeq: 1 }), refused);
   });
-  assert.deepEqual([warnings.splice(0).length, await balances()], [5, [-3, 0, 7]]);
   const { readSeq } = await ledger.get("t", a);
-  for (const conditions of [[{ table: "t", key: a }], [], undefined])
-    await ledger.write([{ op: "put", table: "t", key: a, data: {} }], { readSeq, conditions });
-  assert.equal(warnings.length, 2);
+  const write = (conditions) => ledger.write([{ op: "put", table: "t", key: a, data: { n: 5 } }], { readSeq, conditions });
+  for (const conditions of [[], undefined]) await assert.rejects(write(conditions), refused);
+  assert.deepEqual(await balances(), [-1, 0, 7]);
+  await write([{ table: "t", key: a }]);
+  assert.deepEqual([warnings, await balances()], [[], [5, 0, 7]]);
 });
 
 test("a conflicting write outside the transaction happens once", async () => {
@@ -299,19 +300,22 @@ test("an error admits an outside write", async () => {
   assert.deepEqual([error.code, error.mayHaveHappened], ["not-found", true]);
 });
 
-test("another task's write causes a rerun, which repeats other outside writes", async () => {
+test("another task's write causes a rerun, which does not repeat other outside writes", async () => {
   for (const read of [
     (tx, a) => tx.get("t", a),
     (tx, a) => tx.query("SELECT * FROM t BY k WHERE k = ?", [a]),
   ]) {
-    const [{ a, debit, credit, balances }, log] = [await accounts(), await accounts()];
-    const interfere = deferred(() => debit(direct));
-    await direct.transact(async (tx) => {
-      await read(tx, a);
-      await log.credit(direct);
-      await interfere();
-      await credit(tx);
-    });
-    assert.deepEqual([...(await balances()), ...(await log.balances())], [-1, 1, 0, 2]);
+    for (const isKeyed of [true, false]) {
+      const [{ a, debit, credit, balances }, log] = [await accounts(), await accounts()];
+      const interfere = deferred(() => debit(direct));
+      const call = direct.transact(async (tx) => {
+        await read(tx, a);
+        await log.credit(direct, isKeyed ? { idempotencyKey: a } : {});
+        await interfere();
+        await credit(tx);
+      });
+      await (isKeyed ? call : assert.rejects(call, { name: "OwnWriteConflict", mayHaveHappened: true }));
+      assert.deepEqual([...(await balances()), ...(await log.balances())], [-1, isKeyed ? 1 : 0, 0, 1]);
+    }
   }
 });

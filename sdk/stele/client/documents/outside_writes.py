@@ -2,8 +2,9 @@
 
 If such a write conflicts with the transaction, each retry would repeat the write, and conflict again.
 
-Outside writes that do not conflict are allowed. If the function runs again, it repeats them, and the client
-logs a warning.
+Outside writes that do not conflict are allowed, but a rerun must not repeat them. So after one run has
+written outside, a later run may do so through the same client only with a condition or its own idempotency
+key. Attachments are exempt: a file that is attached again replaces itself.
 
 Sometimes a conflicting write may be deliberate, or the client cannot tell what it has changed. The client
 therefore runs the function again if the outside write:
@@ -74,6 +75,7 @@ class _Message(msgspec.Struct):
     """The members that name documents, in the request or response of any write."""
 
     statement: str = ""
+    idempotency_key: str | None = None
     table: str | None = None
     key: str | None = None
     seq: int | None = None
@@ -108,6 +110,8 @@ class OutsideWrite:
     idempotency_key: str | None
     task: asyncio.Task[Any] | None
     is_conditional: bool = False
+    may_repeat: bool = False
+    """Whether a rerun may send it again."""
     seq: int | None = None
 
     def note_failure(self, error: SteleError) -> None:
@@ -210,6 +214,9 @@ class OutsideWrites:
         self._session, self._transaction, self._task = session, transaction, task
         self._writes: list[OutsideWrite] = []
         self._guard: _Guard | None = None if previous is None else previous._guard
+        self._could_repeat: bool = previous is not None and previous._has_unrepeatable_write()
+        self._keyed_commits: set[str] = set()
+        """The paths of the commits of nested transactions that have an idempotency key."""
         self._outer: list[OutsideWrites] = []
         self._is_running = False
         self._rewinds: list[tuple[object, Callable[[], None]]] = []
@@ -261,10 +268,8 @@ class OutsideWrites:
             self._guard = _Guard(error, reads, failure, used_keys, required)
             if write.session.transport is not self._session.transport:
                 continue  # Another client may stand for another writer, who does the work first.
-            key = write.idempotency_key
-            has_own_key = key is not None and not _CLIENTS_KEY.fullmatch(key)
             is_direct = self._task in (None, write.task)
-            may_be_deliberate = has_own_key or write.is_conditional or not is_direct
+            may_be_deliberate = _is_own(write.idempotency_key) or write.is_conditional or not is_direct
             if not may_be_deliberate and any(reads.has_seen(each, failure) for each in places):
                 raise error from failure
             self._guard.required_writes = self._transaction.state.writes
@@ -276,6 +281,15 @@ class OutsideWrites:
     def _check(self, write: OutsideWrite) -> None:
         if self._guard is not None and self._is_here(write) and self._guard.refuses(write):
             raise self._transaction.state.spoil(self._guard.error)
+        if self._could_repeat and self._must_not_repeat(write):
+            raise self._transaction.state.spoil(_repeat())
+
+    def _has_unrepeatable_write(self) -> bool:
+        return self._could_repeat or any(map(self._must_not_repeat, self._writes))
+
+    def _must_not_repeat(self, write: OutsideWrite) -> bool:
+        is_of_this_client = write.session.transport is self._session.transport
+        return is_of_this_client and bool(write.places) and not write.may_repeat
 
 
 def note_request(session: Session, request: Request) -> OutsideWrite | None:
@@ -286,16 +300,24 @@ def note_request(session: Session, request: Request) -> OutsideWrite | None:
         return None
     write = OutsideWrite(session, _places_of(request), request.idempotency_key, asyncio.current_task())
     write.is_conditional = _is_conditional(request)
+    write.may_repeat = write.is_conditional or _has_own_key(request) or request.path.endswith("/attachments")
     _record(write, [each for each in _running() if request.path != f"{each._transaction.path}/commit"])
     return write
 
 
-def note_load(session: Session, table: str, idempotency_key: str) -> None:
+def note_keyed_transaction(path: str) -> None:
+    """Record that the transaction at `path` has begun with the caller's idempotency key."""
+    for run in _running():
+        run._keyed_commits.add(f"{path}/commit")
+
+
+def note_load(session: Session, table: str, own_key: str | None) -> None:
     """Track a bulk load as a write outside the transaction of any running `transact` callback.
 
     This detects callbacks that conflict with themselves. Raises OwnWriteConflict.
     """
-    _record(OutsideWrite(session, {(table.lower(), None)}, idempotency_key, None), _running())
+    write = OutsideWrite(session, {(table.lower(), None)}, own_key, None, may_repeat=own_key is not None)
+    _record(write, _running())
 
 
 def before_rerun(rewind: Callable[[], None], file: object = None) -> None:
@@ -312,6 +334,17 @@ def _places_of(request: Request) -> set[Place]:
         return {(in_path[1].lower(), None)}
     message = _decoded(request.body or b"")
     return (set() if message is None else message.places()) or {(None, None)}
+
+
+def _is_own(idempotency_key: str | None) -> bool:
+    """Whether the application has chosen the key."""
+    return idempotency_key is not None and not _CLIENTS_KEY.fullmatch(idempotency_key)
+
+
+def _has_own_key(request: Request) -> bool:
+    if request.path.endswith("/batches") and (batch := _decoded(request.body or b"")) is not None:
+        return all(_is_own(each.idempotency_key) for each in batch.transactions)
+    return _is_own(request.idempotency_key) or any(request.path in run._keyed_commits for run in _running())
 
 
 def _is_conditional(request: Request) -> bool:
@@ -350,6 +383,16 @@ def _key_in(row: object) -> str | None:
     """The document key in a result row of INSERT, UPDATE or DELETE; None if RETURNING left it out."""
     key = row.get("documentId") if isinstance(row, dict) else None
     return key if isinstance(key, str) else None
+
+
+def _repeat() -> OwnWriteConflict:
+    error = OwnWriteConflict(
+        "the function has run again, and would write outside its transaction a second time. The first write "
+        "stays; the transaction was not committed. Do not repeat the call: check the ledger, and make the "
+        "function write through its transaction, or give the outside write an idempotency key"
+    )
+    error.may_have_happened = True
+    return error
 
 
 def _conflict(write: OutsideWrite, place: Place) -> OwnWriteConflict:

@@ -15,7 +15,6 @@ import asyncio
 import dis
 import io
 import itertools
-import logging
 import random
 import sys
 import time
@@ -30,8 +29,6 @@ from stele.client.documents.transaction_state import RunAgain
 from stele.client.errors import ConditionFailed, SteleError, TransactionEnded, Unavailable
 from stele.client.limits import RERUN_WAIT_INITIAL_S, RERUN_WAIT_MAX_S
 from stele.client.session import LedgerSession
-
-_logger = logging.getLogger("stele.client")
 
 _FUNCTIONS_CACHED = 256
 _DOUBLINGS_MAX = 60
@@ -106,17 +103,13 @@ class Runs:
     def wait_s(self, transaction: Run, error: Exception) -> float:
         """Return the delay before retrying a `transact` callback after `error`; raise if no retry is due."""
         outside, failure = self._outside, transaction.state.reason_to_rerun(error)
-        has_warned = self._has_written_outside
         self._has_written_outside |= outside is not None and outside.has_written
         if failure is None or outside is None:
             raise error
         outside.check_rerun(failure)
         if any(_is_input(each) and not outside.rewinds(each) for each in _values_used_by(self._work)):
             raise _without_rerun(failure)
-        wait_s = self._reruns.wait_s(failure, failure)
-        if self._has_written_outside and not has_warned:
-            _logger.warning("transact runs a function again that has written outside its transaction")
-        return wait_s
+        return self._reruns.wait_s(failure, failure)
 
 
 def _without_rerun(failure: SteleError) -> SteleError:

@@ -19,7 +19,7 @@ from stele.client.bulk.target import BulkTarget, Following, read_target
 from stele.client.documents.batches import all_committed, write_batch
 from stele.client.documents.open_transaction import ProvedLookup, TransactHints, Transaction
 from stele.client.documents.operations import documents_in, with_encoded_data
-from stele.client.documents.outside_writes import note_load
+from stele.client.documents.outside_writes import note_keyed_transaction, note_load
 from stele.client.documents.read_conditions import conditions_of, unchecked_read
 from stele.client.documents.reruns import Runs
 from stele.client.documents.signed_writes import SignedWrites
@@ -92,6 +92,7 @@ class Transactions:
             key = idempotency_key_of(idempotency_key)
             transaction = self._open(self._hints, await self._floor())
             await transaction.begin_with_key(key)
+            note_keyed_transaction(transaction.path)
             return transaction
         if self._session.signer is not None or self._hints.needs_snapshot:
             return await self.begin()
@@ -254,7 +255,7 @@ class Transactions:
             raise Invalid("a bulk load takes no context: use write_many, or a ledger without one")
         self._session.table_path(table)  # Raises Invalid for a bad name before anything is sent.
         key = idempotency_key_of(idempotency_key, expires=False)
-        note_load(self._session, table, key)
+        note_load(self._session, table, None if idempotency_key is None else key)
         if self._session.signer is None:
             return BulkLoad(self._session, table, key, on_acknowledged)
         return SignedLoad(self._session, self._signing, table, key, on_acknowledged)

@@ -16,7 +16,6 @@ import {
 import { Gone, invalid } from "./errors.js";
 import type { Guard } from "./guard.js";
 import { withMajority } from "./majority.js";
-import { notify } from "./notices.js";
 import type {
   CallOptions,
   ChangesOptions,
@@ -224,10 +223,7 @@ export class Ledger {
     checkOptions(options, "idempotencyKey", "conditions", "readSeq");
     const body = encodeBody({ operations, conditions: options.conditions, read_seq: options.readSeq });
     if (options.readSeq !== undefined && !options.conditions?.length)
-      notify(
-        this.#channel,
-        "readSeq without conditions checks no document: add conditions: [{ table, key }]",
-      );
+      throw invalid("readSeq without conditions checks no document: add conditions: [{ table, key }]");
     const request: WriteRequest = { method: "POST", path: "/transactions", body, expects: "committed" };
     request.isConditional = Boolean(options.conditions?.length);
     // The node refuses malformed operations.

@@ -3,6 +3,9 @@
  *
  * If such a write conflicts with the transaction, each rerun would repeat it and conflict again.
  *
+ * Outside writes that do not conflict are allowed, but a rerun must not repeat them. So after one run has
+ * written outside, a later run may do so through the same client only with a condition or an idempotency key.
+ *
  * The client runs the function again, instead of throwing, if the outside write may be deliberate or its
  * effect is unclear. That is the case if:
  *
@@ -56,7 +59,7 @@ export function followed<T extends Acknowledged>(
   send: () => Promise<T>,
 ): Promise<T> {
   const runs = request.targets ? activeRuns().filter((run) => run.concerns(channel)) : [];
-  for (const run of runs) run.admit(request, key);
+  for (const run of runs) run.admit(channel, request, key);
   const sent = send();
   for (const run of runs) run.note(channel, request, key, sent);
   return sent;
@@ -83,6 +86,9 @@ export class OutsideWrites {
   #conflictsAgain: ((write: Write) => unknown) | undefined;
   #requiredWrites: number;
   #hasReturned = false;
+  /** Whether an earlier run has made a write that must not be repeated. */
+  readonly #couldRepeat: boolean;
+  #hasUnrepeatableWrite: boolean;
 
   constructor(channel: Channel, previous: OutsideWrites | undefined) {
     this.#channel = channel;
@@ -90,6 +96,8 @@ export class OutsideWrites {
     this.#conflictsAgain = previous ? previous.#conflictsAgain : undefined;
     this.hasWritten = previous?.hasWritten ?? false;
     this.#requiredWrites = previous ? previous.#requiredWrites : 0;
+    this.#couldRepeat = previous ? previous.#hasUnrepeatableWrite : false;
+    this.#hasUnrepeatableWrite = this.#couldRepeat;
     activeCount++;
   }
 
@@ -114,10 +122,21 @@ export class OutsideWrites {
     return binding.name === name && (!id || !binding.id || binding.id === id);
   }
 
-  /** Throws OwnWriteConflict if the write could repeat one that has conflicted in an earlier run. */
-  admit({ targets = [] }: Request, key: string | undefined): void {
+  /** Throws OwnWriteConflict if the write could repeat one of an earlier run. */
+  admit(channel: Channel, request: Request, key: string | undefined): void {
+    const { targets = [] } = request;
     if (this.#conflictsAgain?.({ targets }) && (key === undefined || !this.#keys.has(key)))
       throw ownWriteConflict();
+    if (this.#couldRepeat && this.#mustNotRepeat(channel, request, key))
+      throw new OwnWriteConflict(
+        "own-write-conflict",
+        "the function has run again, and would write outside its transaction a second time. The first write " +
+          "stays. Inside transact, write with `tx` instead of the ledger, or pass an idempotencyKey",
+      );
+  }
+
+  #mustNotRepeat(channel: Channel, request: Request, key: string | undefined): boolean {
+    return channel.transport === this.#channel.transport && key === undefined && !request.isConditional;
   }
 
   note(channel: Channel, request: Request, key: string | undefined, sent: Promise<Acknowledged>): void {
@@ -127,6 +146,7 @@ export class OutsideWrites {
       // The response may have shown a ledger of the same name in another cluster.
       if (!this.concerns(channel)) return undefined;
       this.hasWritten = true;
+      this.#hasUnrepeatableWrite ||= this.#mustNotRepeat(channel, request, key);
       const isOfOtherClient = channel.transport !== this.#channel.transport;
       return {
         ...write,

@@ -12,7 +12,6 @@ import {
   tablePath,
 } from "./encoding.js";
 import { ConditionFailed, Conflict, hasCode, invalid, SteleError, VersionMismatch } from "./errors.js";
-import { notify } from "./notices.js";
 import type { KeyRange, PutOptions, Update, WriteOptions } from "./options.js";
 import { OutsideWrites } from "./outside-writes.js";
 import { effectOf, queryResult, statementRequest, targetsOf } from "./queries.js";
@@ -60,7 +59,7 @@ export class Transaction {
   get<T = Data>(table: string, key: string): Promise<TransactionDocument<T>>;
   get<T>(table: string, key: string, options?: unknown): Promise<TransactionDocument<T>> {
     return this.#session.step(() => {
-      this.#warnOfIgnored(options);
+      refuseOthers(options);
       return () => this.#read<T>(table, key);
     });
   }
@@ -103,7 +102,7 @@ export class Transaction {
   }
 
   scan<T = Data>(table: string, range: KeyRange = {}): AsyncGenerator<TransactionDocument<T>> {
-    this.#warnOfIgnored(range, "prefix", "after", "limit");
+    refuseOthers(range, "prefix", "after", "limit");
     return paged("documents", range, (query) =>
       this.#session.step(() => async () => {
         const page = await this.#session.send<Page>({ path: `${tablePath(table)}/documents`, query });
@@ -120,7 +119,7 @@ export class Transaction {
     options?: unknown,
   ): Promise<QueryResult<T>> {
     return this.#session.step(() => {
-      this.#warnOfIgnored(options);
+      refuseOthers(options);
       const request: Request = { ...statementRequest(statement, parameters), expects: "rows" };
       const targets = targetsOf(statement);
       this.#session.reads.addStatement(targets);
@@ -131,7 +130,7 @@ export class Transaction {
 
   /** The task of a step that writes one document. */
   #writing<T>(table: string, key: string, write: Partial<Request>, options?: Precondition): () => Promise<T> {
-    this.#warnOfIgnored(options, "ifVersion", "ifAbsent");
+    refuseOthers(options, "ifVersion", "ifAbsent");
     const request = { ...write, path: documentPath(table, key), targets: [{ table, key }] };
     const { ifVersion, ifAbsent } = options ?? {};
     if (ifVersion !== undefined) checkCount(ifVersion, "ifVersion");
@@ -156,10 +155,7 @@ export class Transaction {
     if (ifVersion === undefined || found?.version === ifVersion) return;
     if (!found || found.version !== undefined)
       throw new VersionMismatch("version-mismatch", `${name} is not at version ${ifVersion}`);
-    notify(
-      this.#session.channel,
-      `ifVersion is ignored for ${name}, which the transaction has written: pass it with the first write`,
-    );
+    throw invalid(`the transaction has written ${name}, so it has no version: pass ifVersion with the first write`);
   }
 
   async #read<T>(table: string, key: string): Promise<TransactionDocument<T>> {
@@ -180,14 +176,14 @@ export class Transaction {
       if (!this.#written.has(request.path)) this.#session.reads.addKey(table, key, exists);
     }
   }
+}
 
-  /** JavaScript lets a program pass the options that the ledger's method of the same name has. */
-  #warnOfIgnored(options: unknown, ...known: string[]): void {
-    if (!isPlainObject(options)) return;
-    for (const [name, value] of Object.entries(options)) {
-      if (value !== undefined && !known.includes(name))
-        notify(this.#session.channel, `a step of a transaction ignores the option ${name}: remove it`);
-    }
+/** JavaScript lets a program pass the options that the ledger's method of the same name has. */
+function refuseOthers(options: unknown, ...known: string[]): void {
+  if (!isPlainObject(options)) return;
+  for (const [name, value] of Object.entries(options)) {
+    if (value !== undefined && !known.includes(name))
+      throw invalid(`a step of a transaction has no option ${name}: remove it`);
   }
 }
 
