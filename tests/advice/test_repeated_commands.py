@@ -98,9 +98,11 @@ def test_a_lake_with_a_foreign_catalogue_gets_a_new_folder(stele, books):
 
 
 @pytest.mark.parametrize("state", ["failed", "building"])
+@patch("node.service.index_builds.IndexBuild.restricts_writes", False)  # As if nobody waited for the build.
 def test_a_proof_is_repeated_once_its_index_is_ready(node, books, state):
     def create():
-        books.create_index("u", "i", ["a"], provable=True, sum="b")
+        settings = {"name": "i", "fields": ["a"], "provable": True, "sum": "b"}
+        node.ask("POST", f"/v1/ledgers/{books.name}/tables/u/indexes", settings)
 
     def prove():
         return node.ask("POST", f"/v1/ledgers/{books.name}/tables/u/indexes/i/proof", {"ranges": []})
@@ -108,8 +110,7 @@ def test_a_proof_is_repeated_once_its_index_is_ready(node, books, state):
     books.create_table("u", ["a INT", "b INT"])
     if state == "failed":
         books.put("u", "k", {"a": 1})
-        with pytest.warns(Warning, match="create it again"):
-            create()
+        create()
         advised("Correct that, drop it, and (create it again)", prove().json["detail"])
         books.put("u", "k", {"a": 1, "b": 2})
         books.drop_index("u", "i")

@@ -402,6 +402,15 @@ def test_a_new_type_that_removes_a_default_is_applied_once(interrupt, apply, boo
     assert len(books.table("u").declaration.checks) == 1
 
 
+def test_a_numbered_file_is_not_skipped(apply, books, folder):
+    (folder / "1.sql~").write_text("a backup")
+    (folder / "2.psql").write_text("CREATE TABLE second")
+    assert "end its name with .sql" in apply("CREATE TABLE first", code=1).err
+    (folder / "2.psql").rename(folder / "2.sql")
+    assert "warning" not in apply("CREATE TABLE first").err
+    assert {"first", "second"} <= {each.name for each in books.tables()}
+
+
 def test_a_constraint_whose_index_outlasts_the_statement_warns(apply, books, monkeypatch):
     """The node ends the statement with `index-building`, before the block that notes the constraint."""
     load(books, 2)

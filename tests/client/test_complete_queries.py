@@ -4,7 +4,6 @@
 import asyncio
 import random
 import threading
-from contextlib import suppress
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
@@ -286,12 +285,12 @@ def test_the_advised_index_works_until_it_is_dropped(books):
     assert refusal(books, "SELECT * FROM advised WHERE memo = 1").code == "fields-undeclared"
 
 
-def test_an_index_without_a_root(books):
+def test_a_failed_index_proves_nothing(books):
     books.query("CREATE TABLE unbuilt (a INT, b INT)")
     books.put("unbuilt", "k", {"a": 1})
-    with suppress(SteleError):  # The build fails, because b is missing.
+    with pytest.raises(SteleError):  # The build fails, because b is missing.
         books.create_index("unbuilt", "i", ["a"], provable=True, sum="b")
-    assert refusal(books, "SELECT a FROM unbuilt").code == "index-building"
+    assert refusal(books, "SELECT a FROM unbuilt").code == "index-missing"
     assert books.query("SELECT a FROM unbuilt", verify=True) == [{"a": 1}]
 
 

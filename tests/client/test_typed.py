@@ -31,7 +31,6 @@ from stele.client import (
     Document,
     Invalid,
     Put,
-    QueryNotice,
     SigningKey,
     SteleError,
     TrustPolicy,
@@ -332,15 +331,8 @@ async def test_other_calls_take_uuids(books, tmp_path):
     assert (await books.get("fees", OTHER)).data == STORED
 
 
-async def test_slips_get_a_warning(books, recwarn):
-    await books.query("SELECT * FROM fees WHERE e IN ?", ("x",))
-    await books.query("UPDATE fees SET e = ? WHERE true", ["x"])
+async def test_a_load_refuses_bare_documents(books):
     await books.bulk([{"key": "a", "data": {}}], table="fees")
-    assert not [each for each in recwarn if issubclass(each.category, UserWarning)]
-    with pytest.warns(QueryNotice):
-        await books.query("SELECT * FROM fees WHERE e = ?", ("x",))
-    with pytest.warns(QueryNotice):
-        await books.transact(lambda transaction: transaction.query("DELETE FROM fees WHERE e = ?", ["x"]))
     for document in ({"amount": 1}, Fee()):
         with pytest.raises(SteleError, match="BulkLine"):
             await books.bulk([document], table="fees")

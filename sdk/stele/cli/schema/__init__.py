@@ -64,7 +64,7 @@ def apply_schema(
     def warn(text: str) -> None:
         complain(f"warning: {text}")
 
-    scripts = read_folder(folder, warn)
+    scripts = read_folder(folder)
 
     async def apply() -> int:
         async with connection.open_async(connection.trust(), connection.memory()) as client:

@@ -62,7 +62,6 @@ from stele.client.results.rows import (
     rows_of,
     typed_document,
     types_in,
-    warn_of_wrapped_parameter,
 )
 from stele.client.session import document_path, table_path
 from stele.client.tables.key_hints import hint_at_key
@@ -521,7 +520,6 @@ class Transaction:
         """
         writes = may_change(statement)
         with _Call(self.state, writes=writes):
-            warn_of_wrapped_parameter(statement, parameters)
             parameters = detached(parameters)
             async with self._calling:
                 if self._sign is not None and writes and first_word(statement) not in DEFINING:

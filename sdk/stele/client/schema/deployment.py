@@ -67,7 +67,7 @@ async def apply_folder(ledger: Target, folder: Path, *, preview: bool, continue_
     """Run a folder's SQL scripts that the ledger has not applied yet. See Ledger.apply_schema."""
     deployment = Deployment(ledger, continue_fill)
     try:
-        scripts = await asyncio.to_thread(read_folder, folder, deployment.warn)
+        scripts = await asyncio.to_thread(read_folder, folder)
     except (InputError, OSError) as error:
         raise Invalid(str(error)) from error
     if preview:

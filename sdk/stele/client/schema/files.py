@@ -5,9 +5,8 @@ from __future__ import annotations
 import hashlib
 import io
 import json
-import logging
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from itertools import accumulate
 from pathlib import Path
 from typing import NamedTuple
@@ -21,8 +20,6 @@ from stele.query.postgres.definitions import check_syntax
 from stele.query.syntax.other_databases import IN_PARTS, instead_of
 from stele.query.syntax.parser import parse
 from stele.query.syntax.tokens import DEFINING, first_word
-
-_logger = logging.getLogger("stele.client")
 
 _POSITION = re.compile(r"\A(?:line ([0-9]+), column ([0-9]+): )?")
 _numbered = re.compile(r"([0-9]{1,20})(?:[-_ ].*)?\.sql", re.IGNORECASE).fullmatch
@@ -55,9 +52,10 @@ class Script(NamedTuple):
         return _sha256(json.dumps([_texts(unit) for unit in self.units[count:]]))
 
 
-def read_folder(folder: Path, warn: Callable[[str], None] = _logger.warning) -> list[Script]:
+def read_folder(folder: Path) -> list[Script]:
     """The scripts in the order of their numbers. Raises InputError and OSError."""
     found: dict[int, Script] = {}
+    others: dict[int, Path] = {}
     for path in sorted(folder.iterdir()):
         if path.name.startswith("."):
             continue
@@ -69,8 +67,8 @@ def read_folder(folder: Path, warn: Callable[[str], None] = _logger.warning) -> 
                 )
             if path.name[0].isdecimal() and path.is_dir():
                 raise InputError(f"{path} is a folder: move its statements into {path.name}.sql")
-            if path.name[0].isdecimal() or path.is_dir():
-                warn(f"skipping {path}, which is not a .sql file")
+            if digits := re.match(r"\d+", path.name):
+                others[int(digits[0])] = path
             continue
         if path.stem.lower().endswith((".down", ".undo", ".rollback")):
             raise InputError(f"{path} undoes another file, and would run like any other: remove it")
@@ -83,6 +81,10 @@ def read_folder(folder: Path, warn: Callable[[str], None] = _logger.warning) -> 
             found[number] = _script(number, path)
         except (NotText, InputError) as error:
             raise InputError(f"{path}: {error}") from error
+    if skipped := others.keys() - found.keys():  # Beside its script, such a file is a note or a backup.
+        raise InputError(
+            f"{others[min(skipped)]} has a number, but would not run: end its name with .sql, or remove it"
+        )
     if not found:
         raise InputError(f"{folder} has no files such as 001_accounts.sql")
     return [found[number] for number in sorted(found)]

@@ -10,7 +10,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from stele.client.encoding import encode_json, texts_of
-from stele.client.errors import Forbidden, NotFound, Unavailable, VerificationFailed
+from stele.client.errors import NotFound, Unavailable, VerificationFailed
 from stele.client.models import Key, key_text
 from stele.client.proofs.reads import ProvedReads
 from stele.client.session import LedgerSession, name_and_id
@@ -39,20 +39,14 @@ class Retentions:
 
         `table` is its name or id. The id also reaches a dropped table whose name another one has taken.
         Except for such a table, the periods are proved if the client has a trust policy. To prove a hold,
-        call `hold()`. If the server refuses the proof, a warning is logged; `verify=True` raises instead.
+        call `hold()`.
         """
         name, query = name_and_id(table)
         answer = await self._session.call(
             Request("GET", self._session.table_path(name) + "/retention", query)
         )
         rules = answer.decode(TableRules)
-        try:
-            proven = await self._reads.proved_entry(name) if self._session.should_verify(verify) else None
-        except (Forbidden, Unavailable) as error:
-            if verify:
-                raise
-            log_warning(f"the retention of table {table!r} is not proved: {error}")
-            return rules
+        proven = await self._reads.proved_entry(name) if self._session.should_verify(verify) else None
         if proven is None or table not in (name, proven.table):
             return rules
         if (kept := proven.retention) is None:
