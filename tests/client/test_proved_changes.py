@@ -138,8 +138,10 @@ def test_a_role_that_may_only_erase(tmp_path, scope):
         token, warnings = node.token("eve", "eraser", ledger="shop", **scope), []
         with BlockingClient(node.url, token=token, trust=trust) as client:
             shop = client.ledger("shop")
-            assert shop.retention("cars").keep_days is None
+            assert shop.retention("cars", verify=False if scope else None).keep_days is None
             if scope:
+                with pytest.raises(Forbidden):
+                    shop.retention("cars")
                 with pytest.raises(Forbidden):
                     shop.erase("cars", "a", "all", reason="x", verify=True)
             assert shop.erase("cars", "a", "all", reason="x", warn=warnings.append).versions == [(0, 0)]
