@@ -144,7 +144,7 @@ def _folder_at(location: str) -> Folder:
             return S3Folder(open_store(location), Versions(location), location.rstrip("/"))
         except (BaseError, ValueError) as error:
             raise Invalid(explain(error).text) from error
-    if not location or path_unless_url(location, Invalid, ("s3:",)) is None:
+    if not location or path_unless_url(location, Invalid) is None:
         raise Invalid("the place of Delta tables is the path of a directory, or s3://bucket/folder")
     path = Path(location).resolve()
     if path.is_file():
