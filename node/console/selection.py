@@ -17,6 +17,7 @@ from node.console.own_api import OwnApi
 from node.console.statements import Answer, ask
 from node.problems import Problem
 from stele.client.queries.changes import quoted
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.names import COMMITTED
 
 CONSOLE_SKIPPED_ROWS_MAX = 100_000
@@ -96,10 +97,19 @@ class Selection(NamedTuple):
     async def page(self, call: Call, api: OwnApi) -> Answer[Selected]:
         """The documents of a page, and one more if another page follows. Raises Refused, Problem."""
         source, parameters = self._matching(call.names[1])
-        order = f"{_path(self.query.sort or '_key')} {'DESC' if self.query.order else 'ASC'}"
-        if self.query.sort not in ("", "_key"):
+        field, direction = self.query.sort or "_key", "DESC" if self.query.order else "ASC"
+        order, hint = f"{_path(field)} {direction}", ""
+        if field != "_key":
             order += " NULLS LAST, r.metadata.id"
-        text = f"SELECT r.metadata.id, r.metadata.version FROM {source} ORDER BY {order} LIMIT ? OFFSET ?"  # noqa: S608
+        if field not in self.types and field not in _METADATA:
+            # Numbers come first, by value, also if they are stored as texts. Other values follow.
+            order, hint = f"CAST({_path(field)} AS DECIMAL) {direction} NULLS LAST, {order}", PERMISSIVE
+            if self.query.field:  # The hint would also let the filter skip values of a wrong type.
+                counted = f"SELECT VALUE COUNT(*) FROM {source}"  # noqa: S608
+                await ask(call, api, int, counted, parameters, as_of_seq=self.seq)
+        text = (
+            f"{hint}SELECT r.metadata.id, r.metadata.version FROM {source} ORDER BY {order} LIMIT ? OFFSET ?"  # noqa: S608
+        )
         parameters += [limits.CONSOLE_PAGE_ROWS + 1, self.query.skip]
         return await ask(call, api, Selected, text, parameters, as_of_seq=self.seq)
 
@@ -135,11 +145,13 @@ def condition_of(query: FilterQuery, kind: str | None) -> tuple[str, str]:
     operator, value = COMPARISONS[query.comparison], query.value
     if operator == "LIKE":
         return "LOWER(CAST({0} AS STRING)) LIKE LOWER(?) ESCAPE '!'", f"%{_escaped(value)}%"
-    if kind is None and (_is_number(value) or value in ("true", "false")):
-        # An undeclared field may have the value as a text, too.
-        cast = "DECIMAL" if _is_number(value) else "BOOL"
-        if operator in ("=", "<>"):
-            return f"{{0}} {'IN' if operator == '=' else 'NOT IN'} (?, CAST(? AS {cast}))", value
+    cast = "DECIMAL" if _is_number(value) else "BOOL" if value in ("true", "false") else None
+    if kind is None and operator in ("=", "<>"):
+        # An undeclared field may have the value as a text, too. Values of other types differ from it.
+        readings = ["?", f"CAST(? AS {cast})"] if cast else ["?"]
+        is_equal = " OR ".join(f"{{0}} IS NOT DISTINCT FROM {each}" for each in readings)
+        return f"({is_equal})" if operator == "=" else f"({{0}} IS NOT NULL AND NOT ({is_equal}))", value
+    if kind is None and cast:
         return f"CAST({{0}} AS {cast}) {operator} CAST(? AS {cast})", value
     if kind in (None, "STRING"):
         return f"{{0}} {operator} ?", value
@@ -153,7 +165,7 @@ def condition_of(query: FilterQuery, kind: str | None) -> tuple[str, str]:
 def _typed(text: str, kind: str | None) -> str:
     """Validate and normalize a filter's value for a CAST to the type `kind`.
 
-    Raises ValueError for an invalid value, because a failed CAST would silently match no row.
+    Raises ValueError for an invalid value, so that the message can name the form's field.
     """
     text = text.strip()
     if kind == "DATE":

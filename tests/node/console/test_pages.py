@@ -108,12 +108,12 @@ def test_a_table_shows_its_declaration(node: ServedNode) -> None:
     assert (b"Write-once" in declared, b"Write-once" in plain) == (True, False)
 
 
-def test_a_query_shows_its_warnings(node: ServedNode) -> None:
+def test_a_query_of_a_wrong_type_names_its_document(node: ServedNode) -> None:
     node.ledger("texts", "t")
     node.ask("PUT", "/v1/ledgers/texts/tables/t/documents/k", {"amount": "25.10"})
     form = urlencode({"statement": "SELECT * FROM t WHERE amount > 20"})
     assert (
-        b"DECIMAL"
+        b"document &#39;k&#39;"
         in node.ask("POST", "/console/ledgers/texts/query", form.encode(), {"Origin": node.url}).body
     )
 

@@ -113,6 +113,19 @@ def test_names_and_values_stay_text(node):
     assert total(get(node, salaries, total="pay", sort=ODD)) == Decimal("0.3")
 
 
+def test_values_of_several_types_are_sorted_by_value_and_never_skipped(node):
+    values = {"a": "100.00", "b": 20, "c": "9.50", "d": "1,250.00", "e": None}
+    documents = {f"/tables/t/documents/{key}": {"n": value} for key, value in values.items()}
+    for path, body in {"": None, "/tables/t": None, **documents}.items():
+        assert node.send(node.admin, "PUT", f"/v1/ledgers/mixed{path}", body).status == 201
+    table = "/console/ledgers/mixed/tables/t"
+    assert followed(node, KEYS, table, sort="n") == [*"cbade"]
+    assert followed(node, KEYS, table, field="n", comparison="is not", value="20") == [*"acd"]
+    at_least = {"field": "n", "comparison": "at least", "value": "15"}
+    for query in ({"total": "n"}, at_least, at_least | {"sort": "n"}):
+        assert "document &#39;d&#39;" in get(node, table, status=422, **query)
+
+
 def test_a_row_names_its_writer_and_a_context_cannot_pass_for_a_source(node):
     for path in (
         "tables/bills?prefix=k00",
