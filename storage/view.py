@@ -14,6 +14,7 @@ from typing import Literal, NamedTuple, TypeVar
 from stele.format.index_keys import Range
 from stele.format.names import split_table_id
 from stele.query.values.key_ranges import KeyRange
+from stele.query.values.needles import Needle
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
 from stele.rules.references import References
@@ -375,9 +376,9 @@ class View:
         return self._page(self._active(table), prefix, after, limit, size_bytes_max, content_of)
 
     def containing(
-        self, table: str, needle: bytes, after: str, limit: int, size_bytes_max: int
+        self, table: str, needle: Needle, after: str, limit: int, size_bytes_max: int
     ) -> Sifted[Content]:
-        """Like `contents`, but skips the documents that lack the bytes `needle`."""
+        """Like `contents`, but skips the documents that `needle` does not match."""
         read = partial(live_documents, self._disk, self._active(table).revisions_prefix, self.seq, prefix="")
         return read(after=after, limit=limit, size_bytes_max=size_bytes_max, make=content_of, needle=needle)
 
@@ -604,6 +605,10 @@ class View:
     def declarations(self, table: str) -> Declarations:
         """All declarations of a table, even those later than the view. `table` as in `revisions`."""
         return declarations_of(self._disk, self._state, self._of_id(table))
+
+    def id_of(self, table: str) -> str:
+        """The id of a table. `table` as in `revisions`. Raises `TableUnknown`."""
+        return self._of_id(table).id
 
     def check_table(self, table: str) -> None:
         """Raise `TableUnknown` unless there ever was a table with this name or id."""

@@ -159,7 +159,7 @@ def test_the_command_warns_in_the_preview_and_when_it_erases(stele, books, tmp_p
     books.add("inv", {"phone": "50% off"})
     command = "erasure", "subject", books.name, "--reason", "asked"
     missed = stele(*command, "--prefix", "50% o", "--preview")
-    assert (missed.code, "'50%25 o'" in missed.err) == (3, True)
+    assert (missed.code, "'50%25 o'" in missed.err) == (1, True)
     for step in (["--preview"], ["--yes", "--no-wait", "--list-file", tmp_path / "list"]):
         done = stele(*command, "--where", "phone = ?", "--parameter", "50% off", *step)
         assert (done.code, done.err.count("warning"), "phone" in done.err) == (0, 1, True)

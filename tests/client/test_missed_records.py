@@ -2,9 +2,11 @@
 
 # ruff: noqa: S608
 
+import re
+
 import pytest
 
-from stele.client import Put
+from stele.client import Invalid, Put
 from stele.query.missed import DOTTED, UNPARSED, unparsed_warning
 
 pytestmark = [pytest.mark.system, pytest.mark.filterwarnings("ignore::stele.client.QueryNotice")]
@@ -22,8 +24,12 @@ def test_another_spelling_is_named(blocking_books, stored):
     books = blocking_books
     books.write([Put("t", "c", FORMS[stored]), Put("t", "d", {"text": "a.user.id", "b": {"user.id": 1}})])
     for path in FORMS:
-        plan = books.plan_erasure(reason="asked", where=f"{path} = 'u'", tables=["t"])
-        results = [(plan.documents, plan.warnings)]
+        where, results = f"{path} = 'u'", []
+        if path != stored:
+            with pytest.raises(Invalid, match=re.escape(stored)):
+                books.plan_erasure(reason="asked", where=where, tables=["t"])
+            where += f" OR {stored} = 'u'"
+        assert len(books.plan_erasure(reason="asked", where=where, tables=["t"]).documents) == 1
         for source in ("t WHERE ", "t AS e WHERE e.", "history(t) AS h WHERE h.data."):
             rows = books.query(f"SELECT 1 FROM {source}{path} = 'u'")
             results.append((rows, rows.warnings))
@@ -34,15 +40,19 @@ def test_another_spelling_is_named(blocking_books, stored):
 
 
 @pytest.mark.parametrize("field", UNPARSED)
-def test_an_erasure_warns_of_records_without_fields(blocking_books, field):
-    def warns(where="name = 'u'", **selection):
-        plan = blocking_books.plan_erasure(reason="asked", where=where, **selection)
-        return any(unparsed_warning(field) in each for each in plan.warnings)
+def test_an_erasure_stops_at_records_without_fields(blocking_books, field):
+    def stops(where="name = 'u'", **selection):
+        try:
+            blocking_books.plan_erasure(reason="asked", where=where, **selection)
+        except Invalid as error:
+            return unparsed_warning(field) in str(error)
+        return False
 
     blocking_books.put("t", "nested", {"inner": {field: "u"}})
-    assert not warns()
+    assert not stops()
     blocking_books.put("t", "raw", {field: "u"})
     blocking_books.delete("t", "raw")
-    assert warns()
-    assert not warns(tables=["cars"])
-    assert not warns(f"name = 'u' OR {field} LIKE '%u%'")
+    assert stops()
+    assert not stops(tables=["cars"])
+    assert not stops(f"name = 'u' OR {field} LIKE '%u%'")
+    assert not stops(f"name = 'u' AND {field} IS MISSING")

@@ -12,7 +12,7 @@ import trustme
 from prometheus_client import CollectorRegistry
 
 from stele.cli.server_tls import ServerTls
-from stele.client import BlockingClient, TrustPolicy
+from stele.client import BlockingClient, Invalid, TrustPolicy
 from stele.query.postgres.constraints import Unique
 from stele.query.syntax.declarations import parse_declaration
 from tests.gateway.conftest import running_gateway
@@ -76,8 +76,8 @@ def test_a_new_key_escapes_neither_holds_nor_erasures(connection, stele_blocking
             connection.execute(text)
     connection.execute("UPDATE t SET id = 7 WHERE id = 3")
     for selected, other in ((7, "'3'"), (3, "'7'")):
-        plan = ledger.plan_erasure(reason="on request", where=f"id = {selected}")
-        assert any(other in each for each in plan.warnings)
+        with pytest.raises(Invalid, match=other):
+            ledger.plan_erasure(reason="on request", where=f"id = {selected}")
     ledger.release_hold("t", hold.id)
     connection.execute("UPDATE t SET id = 2 WHERE id = 1")
 

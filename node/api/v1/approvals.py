@@ -21,6 +21,7 @@ from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.api.v1.approval_rules import Rules, Since, replaced
 from node.problems import Problem
+from node.service.former_keys import check_former_keys
 from node.service.views import Views
 from node.service.writer import Writer
 from node.upkeep.upgrading import UpgradeIncomplete
@@ -142,6 +143,8 @@ async def post_approval(
     body, _ = await bodies.parse(call, ApprovalBody, writes=True)
     tx, at = stamp(call, writer)
     command = _command(call, writer, body.wanted, tx, at)
+    if isinstance(command, Erase):
+        await check_former_keys(writer.store, writer.reads, command)
     await registry.record_groups(call.principal)
     expires_at = at + body.wanted.expires_in_s * 1_000_000
     try:

@@ -20,6 +20,7 @@ from node.api.edge.sender import stamp
 from node.api.v1.schemas import ErasureBody
 from node.config import Config
 from node.problems import Problem
+from node.service.former_keys import check_former_keys
 from node.service.views import Views
 from node.service.writer import Writer, committed, refusal
 from node.upkeep.archiver import ARCHIVER, Archiver
@@ -32,7 +33,7 @@ from stele.format.times import datetime_of
 from stele.wire.retention import Erasure, ErasureReplica
 from storage.apply.moving import stopped_by
 from storage.commands import Erase
-from storage.database.directory import unused_databases
+from storage.database.directory import RECEIVED, unused_databases
 from storage.errors import LedgerUnknown
 from storage.store import ErasureInfo, Store
 
@@ -121,6 +122,8 @@ class Progress:
         files_at = await self._files_cleared_at(ledger, seq)
         if files_at is None:
             return self._clearing(found.raft_index)
+        if (self.config.data_dir / RECEIVED).exists():  # A part of a snapshot, which may be older.
+            return ErasureReplica(id=node_id, complete=False, waiting_for="files")
         if unused_databases(self.config.data_dir):
             return ErasureReplica(id=node_id, complete=False, waiting_for="copies")
         completed_at = datetime_of(max(found.completed_at, files_at))
@@ -235,6 +238,7 @@ async def erase_revisions(
     )
     if not call.has_flag(_REPEAT):
         _check_not_moved(writer.store, command)
+    await check_former_keys(writer.store, writer.reads, command)
     outcome = committed(writer.accepted(command, await writer.erase(command)))
     location = _ERASURE.format(ledger=ledger, seq=outcome.seq)
     response = answer_struct(await progress.describe(ledger, outcome.seq), status=202, location=location)

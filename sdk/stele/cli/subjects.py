@@ -79,6 +79,7 @@ def erase_subject(
     list_file: Path | None = None,
     shared_contexts: Flag = False,
     keep_newer: Flag = False,
+    keep_other_keys: Flag = False,
     everything: Flag = False,
     series: OfSeries = False,
     steps: Steps = STEPS,
@@ -110,6 +111,8 @@ def erase_subject(
         retention keeps those.
     keep_newer
         Keep the versions after the last one that meets --where, as of a document that was reassigned.
+    keep_other_keys
+        Accept that rows keep contents under a primary key that they may have had.
     everything
         Accept an empty prefix, or a condition that is true without its fields, or of a whole large table.
     """
@@ -135,6 +138,7 @@ def erase_subject(
                     shared_contexts=shared_contexts,
                     everything=everything,
                     keep_newer=keep_newer,
+                    keep_other_keys=keep_other_keys,
                     resume=resume,
                 )
             except PlanOutdated as error:

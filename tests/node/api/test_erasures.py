@@ -90,6 +90,17 @@ def test_readers_get_410_with_the_erasures_block(node: ServedNode, ledger: str) 
     assert SECRET not in node.ask("GET", f"/v1/ledgers/{ledger}/export").body.decode()
 
 
+def test_a_partial_snapshot_keeps_an_erasure_incomplete(node: ServedNode, ledger: str) -> None:
+    write(node, ledger)
+    seq = erase(node, ledger).json["seq"]
+    until_complete(node, ledger, seq)
+    (received := node.config.data_dir / directory.RECEIVED).mkdir()
+    shown = node.ask("GET", f"/v1/ledgers/{ledger}/erasures/{seq}").json
+    received.rmdir()
+    assert (shown["complete"], shown["replicas"][0].get("waiting_for")) == (False, "files")
+    until_complete(node, ledger, seq)
+
+
 def test_a_former_database_keeps_an_erasure_incomplete(node: ServedNode, ledger: str) -> None:
     """`steled repair` leaves one, with all that was written before."""
     write(node, ledger)

@@ -267,7 +267,13 @@ def _name_condition(error: Invalid, what: str) -> None:
 
     The position refers to the generated statement, not to the user's condition.
     """
-    error.args = (f"{what}: {_position.sub('', str(error))}",)
+    text = f"{what}: {_position.sub('', str(error))}"
+    if error.problem is not None and error.problem.rule == "value":
+        text += (
+            ". A document that is left out is not erased, so prefer to compare texts, as in "
+            "CAST(patient AS TEXT) = ? with a text as the parameter"
+        )
+    error.args = (text,)
 
 
 def _spans_of(page: list[StoredRevision]) -> Iterator[tuple[list[str], Sequence[int]]]:

@@ -98,6 +98,7 @@ class Selection(msgspec.Struct, frozen=True):
     only: Only | None = None
     keep_newer: bool = False
     is_listed: bool = False
+    keep_other_keys: bool = False
 
 
 class LastBlock(msgspec.Struct, frozen=True):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Literal
@@ -14,7 +14,7 @@ from stele.client.documents.approvals import Approvals
 from stele.client.documents.single import Documents
 from stele.client.erasure.inventory import Inventories, concurrently
 from stele.client.erasure.kept_keys import kept_keys_warning
-from stele.client.erasure.moved_rows import moved_rows_warning
+from stele.client.erasure.moved_rows import check_other_keys
 from stele.client.erasure.plans import Place, PlannedDocument, Selection, has_version, system_table
 from stele.client.errors import Forbidden, Gone, Invalid, NotFound, ServerFailed, counted
 from stele.client.files.attachments import Attachments
@@ -26,6 +26,7 @@ from stele.client.tables.retention import Retentions
 from stele.format.erasure import CONTEXT_REASON, version_ranges
 from stele.format.hold import Hold
 from stele.format.names import table_name
+from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.erasure import Protection
 from stele.rules.errors import RuleBroken
 from stele.rules.system import ATTACHMENTS_TABLE
@@ -315,7 +316,11 @@ class Survey:
         found = await inventories.matches(
             table, condition, parameters, self.read_seq, query, PLAN_DOCUMENTS_MAX
         )
-        self.warnings += [f"the condition may miss documents of {table}: {each}" for each in found.warnings]
+        if found.warnings:
+            raise Invalid(
+                f"the condition may miss documents of {table}: {'; '.join(found.warnings)}. Name those "
+                "fields in the condition, to select or to exclude the documents, or search other tables only"
+            )
         _check_size(count := len(found.keys))
         may_be_all = count >= WHOLE_TABLE_WARNED_DOCUMENTS and not (prefix or from_seq)
         if may_be_all and await inventories.are_all(table, found.keys, self.read_seq):
@@ -412,7 +417,7 @@ class Survey:
             hidden_files_warning, sorted({each.table for each in going if each.attachments is None})
         )
         if self.selection.only is None:
-            await self._warn_of_keys(documents)
+            await self._check_keys(documents)
         changed = [f"{each.key!r} in {each.table}" for each in documents if each.unmatched]
         if changed and not self.selection.keep_newer:
             self.warnings.append(
@@ -422,10 +427,10 @@ class Survey:
             )
         return documents
 
-    async def _warn_of_keys(self, documents: list[PlannedDocument]) -> None:
-        """Warn if document keys contain the subject's data, which an erasure does not remove.
+    async def _check_keys(self, documents: list[PlannedDocument]) -> None:
+        """Raise Invalid if the subject may have contents under keys that are not selected.
 
-        Also warn if the selected prefix may miss documents because the primary key encodes it differently.
+        Warn if document keys contain the subject's data, which an erasure does not remove.
         """
         prefix = self.selection.prefix
         for table in self._chosen():
@@ -435,16 +440,28 @@ class Survey:
             fields = await primary_key(self.search.session, table.id)
             if keys and (warning := kept_keys_warning(self.selection, table.id, fields, keys)):
                 self.warnings.append(warning)
-            # A mirrored table is declared, but without its primary key.
-            if keys and (fields or (await self.search.tables.table(table_name(table.id))).declaration):
+            if keys and not self.selection.keep_other_keys and (fields or await self._is_mirrored(table.id)):
                 selected = {key: each for (of, key), each in self.stored.items() if of == table.id}
-                if warning := await moved_rows_warning(self.search.session, table.id, selected):
-                    self.warnings.append(warning)
-            self.warnings += [
-                f"the prefix may miss documents of {table.id}, whose primary key gives {each!r} for it"
-                for each in meant_keys(fields, prefix, is_prefix=True)
-                if not each.startswith(prefix) and not keys
-            ]
+                await check_other_keys(self.search.session, self.search.inventories, table.id, selected)
+            for meant in meant_keys(fields, prefix, is_prefix=True):
+                if not meant.startswith(prefix) and not keys and await self._has_contents(table.id, meant):
+                    raise Invalid(
+                        f"the prefix misses documents of {table.id}, whose primary key gives {meant!r} for "
+                        "it: erase in that table with that prefix first, or search other tables only"
+                    )
+
+    async def _is_mirrored(self, table: str) -> bool:
+        """Whether a table may mirror one of PostgreSQL. It is then declared without its primary key."""
+        has_source = any(table_name(each) == SOURCE_TABLE for each in self.tables)
+        return has_source and (await self.search.tables.table(table_name(table))).declaration is not None
+
+    async def _has_contents(self, table: str, prefix: str) -> bool:
+        pages = self.search.inventories.stored_pages(table, self.read_seq, {"prefix": prefix})
+        async with aclosing(pages):
+            async for page in pages:
+                if any(each.erased is None and not each.is_delete for each in page):
+                    return True
+        return False
 
     async def _with_files(self, document: PlannedDocument) -> PlannedDocument:
         table, files = self.tables[document.table], self.system_table(ATTACHMENTS_TABLE)

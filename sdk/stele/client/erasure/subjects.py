@@ -103,6 +103,7 @@ class Subjects:
         shared_contexts: bool = False,
         everything: bool = False,
         keep_newer: bool = False,
+        keep_other_keys: bool = False,
         resume: ErasurePlan | None = None,
     ) -> ErasurePlan:
         """Preview the erasure of a subject, such as a person. Changes nothing; `erase_subject` runs the plan.
@@ -115,13 +116,15 @@ class Subjects:
         contents that are not erased. The context is still kept if a hold or retention protects them.
         `keep_newer`: keep the versions after the last one that meets `where`, for example because the
         document now belongs to another person.
+        `keep_other_keys`: accept that rows keep contents under a primary key that they may have had.
         `everything`: accept an empty prefix, or a condition that is true of a document without fields, or
         of a whole large table.
         `resume`: an earlier plan of the same selection. Erased documents no longer meet a condition, so store
         `plan.encode()` before erasing, and pass it after an interruption. Its `keep_newer` still applies.
 
-        Read the plan's `warnings`. Raises Invalid, NotFound, Conflict for the plan of another selection or
-        of documents that a restore has lost, and Forbidden if a table cannot be searched.
+        Read the plan's `warnings`. Raises Invalid if the selection may miss documents, as when `where` meets
+        a value of another type. Raises NotFound, Conflict for the plan of another selection or of documents
+        that a restore has lost, and Forbidden if a table cannot be searched.
         """
         if isinstance(tables, str) or isinstance(parameters, str | bytes):
             raise Invalid("tables and parameters are lists, not texts")
@@ -136,6 +139,7 @@ class Subjects:
             shared_contexts,
             everything,
             keep_newer=keep_newer or (where is not None and resume is not None and resume.keep_newer),
+            keep_other_keys=keep_other_keys,
         )
         await self._check_selection(selection, has_prefix=prefix is not None)
         is_named = any(isinstance(each, str) and len(each) > 2 and each in reason for each in parameters)
