@@ -38,10 +38,10 @@ from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.other_databases import instead_of_renaming
 from stele.query.syntax.schema import SchemaChange, Table
 from stele.query.syntax.tokens import may_read_past, without_literals
-from stele.query.values.answers import types_of
+from stele.query.values.answers import may_have_long_number, portable, types_of
 from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
-from stele.rules.declaration import Declaration
+from stele.rules.declaration import Declaration, Field
 from stele.rules.errors import ConstraintViolated
 from stele.rules.value_types import Types
 from stele.wire.postgres import PAGE_RULE, command_tag
@@ -261,6 +261,7 @@ def execute(
     try:
         if planned.changes is not None:
             context.as_stored = partial(_as_stored, tables, values)
+            context.defaults = partial(_defaults, context, values)
             context.numbers = partial(_numbers, read_pages)
             # In PostgreSQL's dialect, other statements delete only to give a row another key.
             lists_deletes = postgres is None or postgres.description.command == "DELETE"
@@ -367,16 +368,17 @@ class _RowEncoder:
         self._values = values
         self._types: Types = None
         # Only declarations give types, and looking for them takes time. The past may have had declarations.
-        is_typed = (
-            ask.codec == "json"
-            and ask.postgres is None
-            and (any(each.declaration is not None for each in ask.tables) or may_read_past(ask.statement))
-        )
-        self.of: Callable[[Value], bytes] = self._with_types if is_typed else values.row
+        is_declared = any(each.declaration is not None for each in ask.tables)
+        self._is_typed = is_declared or may_read_past(ask.statement)
+        has_types = ask.codec == "json" and ask.postgres is None
+        self.of: Callable[[Value], bytes] = self._with_types if has_types else values.row
 
     def _with_types(self, value: Value) -> bytes:
-        before, self._types = self._types, types_of(value)
-        row = self._values.row(value)
+        before, row = self._types, self._values.row(value)
+        if may_have_long_number(row):
+            row, self._types = self._values.row(value := portable(value)), types_of(value)
+        else:
+            self._types = types_of(value) if self._is_typed else None
         return row if self._types == before else row + b"\t" + msgspec.json.encode(self._types)
 
 
@@ -480,6 +482,13 @@ def _changed(
 
 def _numbers(read_pages: ReadPages, table: str, column: str, count: int) -> Sequence[int]:
     return read_pages([TakeNumbers(table, column, count)])[0].numbers
+
+
+def _defaults(context: RunContext, values: Codec, fields: tuple[Field, ...]) -> dict[str, Value]:
+    # Imported on demand: not all nodes need it, and it loads slowly.
+    from stele.query.postgres.new_columns import default_document
+
+    return {**values.document(default_document(fields, context), Declaration(fields))}
 
 
 def _as_stored(tables: Sequence[Table], values: Codec, table: str, key: str | None, value: Value) -> Value:

@@ -24,7 +24,7 @@ from stele.query.execute import run
 from stele.query.plan.observed import Observed
 from stele.query.plan.statement import Plan
 from stele.query.syntax.schema import Table
-from stele.query.values.answers import types_of
+from stele.query.values.answers import portable, types_of
 from stele.wire.postgres import command_tag
 
 ReadDocument = Callable[[str, str], bytes | None]
@@ -78,7 +78,7 @@ def look_up(
     }
     rows = [*planned.rows(readers, parameters, context)]
     lines = b"" if postgres is None else postgres.columns_line
-    for row in rows:  # There is at most one.
+    for row in map(portable, rows) if postgres is None else rows:  # There is at most one.
         lines += values.row(row)
         if postgres is None and (types := types_of(row)) is not None:
             if declaration is None:  # Whether the answer names types then depends on the other tables.

@@ -66,4 +66,4 @@ def test_notes_end_with_their_constraints():
         assert altered(table.declaration, change).fields[0].default == notes
     for actions, notes in (("DROP c", only_key), ("DROP CONSTRAINT fk, DROP CONSTRAINT pk", "")):
         (step,) = definition(f"ALTER TABLE t {actions}", [table])[0].steps
-        assert step.after.fields[0].default == notes
+        assert step.after.fields[0].with_note("without").default == notes

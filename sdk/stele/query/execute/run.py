@@ -14,6 +14,7 @@ from stele.query.values.model import Bag, Value
 from stele.query.values.projection import Projection
 from stele.query.values.ranges import Range
 from stele.query.values.timestamps import Timestamp
+from stele.rules.declaration import Field
 
 Row = tuple[Any, ...]
 Evaluate = Callable[[Row], Value]
@@ -141,6 +142,7 @@ class RunContext:
         "_began_ns",
         "_now",
         "as_stored",
+        "defaults",
         "ledger",
         "numbers",
         "rows",
@@ -161,6 +163,8 @@ class RunContext:
         """The tables that expressions have used as values."""
         self.as_stored: Callable[[str, str | None, Value], Value] = lambda table, key, document: document
         """Converts a new document to the form that later reads return, for RETURNING."""
+        self.defaults: Callable[[tuple[Field, ...]], dict[str, Value]] | None = None
+        """Evaluates the defaults of declared fields. None where a second run must give the same document."""
         self.numbers: Callable[[str, str, int], Sequence[int]] = lambda table, column, count: ()
         """Allocates `count` numbers from a column's counter; fewer if the counter is exhausted."""
 

@@ -5,7 +5,7 @@ All expressions see the documents as they were before the statement.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import groupby, islice
 from operator import itemgetter
@@ -38,7 +38,7 @@ from stele.query.syntax.tree import (
 from stele.query.values.model import MISSING, Exact, Value, as_whole, kind_of, plain
 from stele.query.values.names import COMMITTED
 from stele.query.values.order import order_key
-from stele.rules.declaration import folded
+from stele.rules.declaration import Field, folded, quoted
 
 
 class Change(NamedTuple):
@@ -186,6 +186,12 @@ class ChangeCompiler:
         key = None if node.key is None else self._compiler.compile(node.key, scope)
         inner = scope.nested().bound(Variable(table, scope.width, is_implied=True, origin=node.at))
         returned = self._returned(node, inner, scope.width)
+        defaulted = [
+            each
+            for each in (declaration.fields if declaration else ())
+            if each.plain_default and not each.note("identity")
+        ]
+        of_key = [each for each in defaulted if folded(each.name) in own]
 
         def changes(row: Row) -> Iterator[Change]:
             for each in inserted(row):
@@ -198,16 +204,19 @@ class ChangeCompiler:
                 if len(documents) != 1:
                     raise self._failed(f"AT gives one document its key, and here are {len(documents)}", node)
                 given = self.dialect.stored(plain(key(row)))
-                yield from self._with_key(given, self._object(documents[0], node), table, row, node)
+                yield from self._with_key(
+                    given, self._object(documents[0], node), table, row, node, defaulted
+                )
                 return
             seen: set[str] = set()
-            for each in documents:
-                derived = inserted_key(declaration, table, self._object(each, node), row)
+            for document in documents:
+                each = self._completed(self._object(document, node), of_key, row, node)
+                derived = inserted_key(declaration, table, each, row)
                 if derived is None:
-                    yield Change(table, None, each)
+                    yield Change(table, None, self._completed(each, defaulted, row, node))
                 elif derived not in seen:
                     seen.add(derived)
-                    yield from self._with_key(derived, each, table, row, node)
+                    yield from self._with_key(derived, each, table, row, node, defaulted)
                 elif node.on_conflict != "NOTHING":
                     message = f"the statement has two documents with the primary key {derived!r}"
                     raise KeyExists(message, self.binder.text, node.at)
@@ -231,7 +240,9 @@ class ChangeCompiler:
 
         return changes
 
-    def _with_key(self, key: Value, document: Value, table: str, row: Row, node: Insert) -> Iterator[Change]:
+    def _with_key(
+        self, key: Value, document: Value, table: str, row: Row, node: Insert, defaulted: Sequence[Field]
+    ) -> Iterator[Change]:
         """Insert a document with this key, or resolve the conflict with the existing one."""
         if not isinstance(key, str):
             raise self._failed(f"a document's key is a text, and AT gives {kind_of(key)}", node.key or node)
@@ -250,9 +261,21 @@ class ChangeCompiler:
                 raise self._failed(
                     "a document with annotations or repeated names only changes as a whole", node
                 )
-            document = {**existing[0], **document}
-        if not existing or node.on_conflict != "NOTHING":
-            yield Change(table, key, document)
+            yield Change(table, key, {**existing[0], **document})
+        elif not existing or node.on_conflict != "NOTHING":
+            yield Change(table, key, self._completed(document, defaulted, row, node))
+
+    def _completed(self, document: Value, defaulted: Sequence[Field], row: Row, node: Insert) -> Value:
+        """A new document with the defaults of those fields in `defaulted` that it lacks."""
+        if not (lacking := tuple([each for each in defaulted if each.name not in plain(document)])):
+            return document
+        if (defaults := row[0].context.defaults) is None or type(document) is Exact:
+            message = (
+                f"give field {quoted(lacking[0].name)} a value or NULL: a signed document, or one with "
+                "annotations or repeated names, does not get its DEFAULT"
+            )
+            raise self._failed(message, node)
+        return {**document, **defaults(lacking)}
 
     def _object(self, value: Value, node: Node) -> Value:
         if isinstance(plain(value), dict):
