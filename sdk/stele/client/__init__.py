@@ -10,7 +10,7 @@ with BlockingClient("http://127.0.0.1:7400", trust=TrustPolicy(verifier_key)) as
 
 from stele.client.blocking import BlockingClient, BlockingLedger, BlockingTransaction
 from stele.client.bulk.lines import Acknowledgement, BulkLine
-from stele.client.bulk.load import BulkReport, Refusal
+from stele.client.bulk.load import BulkReport, LinesRefused, Refusal
 from stele.client.client import Client
 from stele.client.documents.open_transaction import Transaction
 from stele.client.erasure.plans import ErasurePlan, PlanApproval, PlannedDocument, SubjectErasure
@@ -31,7 +31,6 @@ from stele.client.errors import (
     Invalid,
     LedgerReadOnly,
     LedgerReplaced,
-    LinesRefused,
     MemoryDamaged,
     NotFound,
     NotProvable,

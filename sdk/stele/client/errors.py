@@ -19,7 +19,6 @@ from stele.wire.errors import ServerFailed as ServerFailed
 from stele.wire.errors import SteleError as SteleError
 
 if TYPE_CHECKING:
-    from stele.client.bulk.load import BulkReport
     from stele.wire.transactions import Committed
 
 FOREIGN_SLUG_PREFIX = "http-"
@@ -45,16 +44,6 @@ class UncheckedReadWarning(Invalid, UserWarning):
     """
 
     code = "unchecked-read"
-
-
-class LinesRefused(SteleError):
-    """`bulk` has loaded all lines except the refused ones. `report` has the counts and the refusals.
-
-    Correct those lines, and repeat the load with all lines and the same `idempotency_key`.
-    """
-
-    code = "lines-refused"
-    report: BulkReport
 
 
 class WritesFailed(SteleError):

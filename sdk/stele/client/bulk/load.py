@@ -28,7 +28,6 @@ from stele.client.bulk.lines import (
 )
 from stele.client.errors import (
     Conflict,
-    LinesRefused,
     OutcomeUnknown,
     Problem,
     ServerFailed,
@@ -100,6 +99,16 @@ class BulkReport(Result, frozen=True):
     idempotency_key: str
     replaced: int = 0
     left_out: int = 0
+
+
+class LinesRefused(SteleError):
+    """`bulk` has loaded all lines except the refused ones. `report` has the counts and the refusals.
+
+    Correct those lines, and repeat the load with all lines and the same `idempotency_key`.
+    """
+
+    code = "lines-refused"
+    report: BulkReport
 
 
 def final_report(report: BulkReport, lines: object) -> BulkReport:
