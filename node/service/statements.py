@@ -25,6 +25,7 @@ from node.service.counters import Counters
 from node.service.declaring import Declaring
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import AllTables, QueryWorkers, TakeRows
+from node.service.referencing import check_actions
 from node.service.schema_changes import SchemaChanges, row_of, show_block
 from node.service.schema_claims import SchemaClaims
 from node.service.sender import Sender
@@ -334,6 +335,7 @@ class Statements:
         check_permissions(sender.principal, transaction)
         if ask.postgres is not None:
             _check_write_once(transaction, found.writes)
+            check_actions(transaction, found.writes)
             if transaction.replayed_seq is None:
                 self._check_moves(transaction, found.writes)
         with nullcontext() if ask.postgres is None else transaction.unless_full():
