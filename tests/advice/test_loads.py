@@ -3,6 +3,7 @@
 import io
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -42,12 +43,24 @@ def test_the_rest_of_a_growing_file_is_loaded(stele, books, monkeypatch, name, f
         Path(name).write_text(first + later)
         follow(records, target)
 
-    follow, command = Records.follow, ("bulk", books.name, "t", name)
+    follow, command = Records.follow, ("bulk", books.name, "t", name, "--no-refuse-growth")
     Path(name).write_text(first)
     monkeypatch.setattr(Records, "follow", grow)
     begun = stele(*command)
     assert (begun.code, written(books)) == (0, ROWS[:1])
     succeeds(stele(*command, *advised(REPEAT, begun.err.splitlines()[-1])))
+    assert written(books) == ROWS
+
+
+def test_an_interrupted_load_is_finished(stele, books, monkeypatch):
+    Path("rows.csv").write_text("item,price\ntea,2\njam,3\n")
+    command, said = ("bulk", books.name, "t", "rows.csv"), []
+    with monkeypatch.context() as patch:
+        patch.setattr(Records, "_check_ending", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr("stele.cli.bulk.complain", said.append)
+        with pytest.raises(KeyboardInterrupt):
+            stele(*command)
+    succeeds(stele(*command, *advised(REPEAT, said)))
     assert written(books) == ROWS
 
 
@@ -87,39 +100,27 @@ def test_standard_input_is_loaded_again(stele, books, monkeypatch, wrong):
 @pytest.mark.parametrize(
     ("text", "advice", "rows"),
     [
-        pytest.param("Prices\n\nitem,price\ntea,2\njam,3\n", r"(--skip-lines \d+)", ROWS, id="title"),
-        pytest.param(
-            "item,price\ntea,2\njam,3\nTotal,5\n",
-            "(--keep-total)",
-            [*ROWS, {"item": "Total", "price": 5}],
-            id="total",
-        ),
-        pytest.param(
-            "item,price\ntea,2\njam,3\nTotal,9\n",
-            "(--keep-total)",
-            [*ROWS, {"item": "Total", "price": 9}],
-            id="doubtful total",
-        ),
-        pytest.param("item,2024\ntea,2\n", "(--header)", [{"item": "tea", "2024": 2}], id="doubtful header"),
+        ("item,price\ntea,2\njam,3\nTotal,5\n", "(--keep-total)", [*ROWS, {"item": "Total", "price": 5}]),
+        ("item,price\ntea,2\nTotal,9\njam,3\n", "(--drop-total)", ROWS),
+        ("item,2024\ntea,2\n", "(--header)", [{"item": "tea", "2024": 2}]),
+        ("a,10\n", "(--no-header)", [{"column1": "a", "column2": 10}]),
+        ("n\n1.250\n980\n", "(--decimal ,)", [{"n": 1250}, {"n": 980}]),
+        ("n\n3.9\n3.10\n", r"(--text n)", [{"n": "3.9"}, {"n": "3.10"}]),
+        ("n\n3\nn/a\n", r"(--null \S+)", [{"n": 3}, {}]),
     ],
 )
-def test_a_flag_that_a_load_suggests_repeats_no_record(stele, books, text, advice, rows):
+def test_the_flag_that_a_refusal_names_decides_the_doubt(stele, books, text, advice, rows):
     Path("rows.csv").write_text(text)
     command = "bulk", books.name, "t", "rows.csv"
-    said = stele(*command).err
-    flags = advised(advice, said)
-    if "also give" in said:
-        flags += advised(r"also give (--.*?), or", said)
-    succeeds(stele(*command, *flags))
+    refused = stele(*command)
+    assert (refused.code, written(books)) == (1, [])
+    succeeds(stele(*command, *advised(advice, refused.err)))
     assert written(books) == rows
 
 
-def test_a_suggested_flag_that_changes_loaded_records_writes_nothing(stele, books):
-    Path("rows.csv").write_text("tea,2\njam,3\n")
-    command = "bulk", books.name, "t", "rows.csv"
-    said, before = stele(*command).err, written(books)
-    assert stele(*command, *advised("(--no-header)", said), *advised(r"also give (--.*?), or", said)).code
-    assert written(books) == before
+def test_a_load_without_doubts_prints_only_its_report(stele, books):
+    Path("rows.csv").write_text("item,price\ntea,2\njam,3")
+    assert (succeeds(stele("bulk", books.name, "t", "rows.csv")).err, written(books)) == ("", ROWS)
 
 
 @pytest.mark.parametrize("title", ["Prices\nx,1,1\n", "Prices,,\nx,1,1\n", "Prices,2024\nx,1,1\n"])

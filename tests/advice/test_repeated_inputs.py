@@ -1,12 +1,11 @@
 """Loads that are repeated with the same input, or with a corrected one."""
 
 import io
-from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from stele.client import Client, Put, SteleError, Write
+from stele.client import Client, Invalid, Put, SteleError, Write
 from stele.common.errors import InputError
 from stele.load import Records
 from tests.advice.following import advised, losing_responses, succeeds, written
@@ -17,7 +16,7 @@ LINES = [b'{"data":{"n":%d}}' % n for n in range(3)]
 
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("kind", ["generator", "iterator", "stdin"])
-async def test_a_load_is_repeated_with_the_same_input(node, books, monkeypatch, caplog, kind, is_async):
+async def test_a_load_is_repeated_with_the_same_input(node, books, monkeypatch, kind, is_async):
     def opened():
         file = io.BytesIO(b"\n".join(LINES))
         monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BufferedReader(file)))
@@ -33,22 +32,23 @@ async def test_a_load_is_repeated_with_the_same_input(node, books, monkeypatch, 
     lines = opened()
     with losing_responses(), pytest.raises(SteleError):
         await load(lines)
-    with suppress(InputError):  # No line is left of standard input.
+    with pytest.raises((InputError, Invalid)) as refused:
         await load(lines)
-    advised("(with a new one|with the whole input)", caplog.text)
+    advised("(with a new one|with the whole input)", refused.value)
     report = await load(opened())
     assert (report.accepted, written(books)) == (len(ROWS), ROWS)
 
 
-def test_a_batch_is_repeated_with_a_new_iterator(books, caplog):
+def test_a_batch_is_repeated_with_a_new_iterator(books):
     def writes(*rows):
         return (Write([Put("t", f"k{place}", row)]) for place, row in enumerate(rows))
 
     malformed = writes(*ROWS, {"n": object()})
     with pytest.raises(SteleError, match="with a new one"):
         books.write_many(malformed)
-    assert books.write_many(malformed) == []
-    advised("(with a new one)", caplog.text)
+    with pytest.raises(Invalid) as refused:
+        books.write_many(malformed)
+    advised("(with a new one)", refused.value)
     books.write_many(writes(*ROWS))
     assert written(books) == ROWS
 
@@ -99,12 +99,3 @@ def test_a_delimiter_is_given(load, books, text, flag, value, rows):
     assert refused.code
     succeeds(load(text, *advised(f"({flag})", refused.err), value))
     assert written(books) == rows
-
-
-def test_a_total_is_dropped_in_a_new_load(load, books):
-    text = "item,price\ntea,2\njam,3\nTotal,9\n"
-    said = load(text).err
-    advised("(need an empty table)", said)
-    books.create_table("empty")
-    succeeds(load(text, *advised("(--skip-last-lines)", said), 1, table="empty"))
-    assert [each["item"] for each in written(books, "empty")] == ["tea", "jam"]

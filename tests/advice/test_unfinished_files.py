@@ -50,7 +50,9 @@ def downloaded(ledger):
     return file.getvalue()
 
 
-@pytest.mark.parametrize(("content", "flags"), [(ZIP, []), (CSV, ["--refuse-growth"])], ids=["zip", "text"])
+@pytest.mark.parametrize(
+    ("content", "flags"), [(ZIP, []), (CSV, []), (CSV, ["--refuse-growth"])], ids=["zip", "text", "flag"]
+)
 def test_an_unfinished_file_is_attached_when_it_is_finished(stele, vault, copy, content, flags):
     path = copy(content, 1_000, UserFile, "measure")
     command = "attachment", "put", vault.name, "w", "k", path, "--data", "{}", *flags
@@ -59,26 +61,33 @@ def test_an_unfinished_file_is_attached_when_it_is_finished(stele, vault, copy, 
     assert downloaded(vault) == content
 
 
-def test_the_blocking_client_refuses_growing_text_on_request(vault, copy):
+def test_a_live_log_is_attached_up_to_its_first_size(stele, vault, copy):
+    command = "attachment", "put", vault.name, "w", "k", "--data", "{}"
+    refused = stele(*command, copy(CSV, 1_000, UserFile, "measure"))
+    succeeds(stele(*command, copy(CSV, 1_000, UserFile, "measure"), *advised(r"with (--\S+)", refused.err)))
+    assert downloaded(vault) == CSV[:1_000]
+
+
+def test_the_blocking_client_refuses_growing_text(vault, copy):
     with copy(CSV, 1_000, UserFile, "measure").open("rb") as file:
         with pytest.raises(Invalid):
-            vault.attach("w", "k", file, data={}, refuse_growth=True)
-        vault.attach("w", "k", file, data={}, refuse_growth=True)
+            vault.attach("w", "k", file, data={})
+        vault.attach("w", "k", file, data={})
     assert downloaded(vault) == CSV
 
 
-async def test_the_asynchronous_client_refuses_growing_text_on_request(node, vault, copy):
+async def test_the_asynchronous_client_refuses_growing_text(node, vault, copy):
     path = copy(CSV, 1_000, UserFile, "measure")
     async with Client(node.url) as client:
         ledger = client.ledger(vault.name)
         with pytest.raises(Invalid):
-            await ledger.attach("w", "k", path, data={}, refuse_growth=True)
-        assert (await ledger.attach("w", "k", path, data={}, refuse_growth=True)).size_bytes == len(CSV)
+            await ledger.attach("w", "k", path, data={})
+        assert (await ledger.attach("w", "k", path, data={})).size_bytes == len(CSV)
 
 
 def test_an_unfinished_file_is_loaded_when_it_is_finished(stele, vault, copy):
     path = copy(CSV, 1_003, Records, "follow")
-    command = "bulk", vault.name, "w", path, "--key", "id", "--refuse-growth"
+    command = "bulk", vault.name, "w", path, "--key", "id"
     assert (stele(*command).code, written(vault, "w")) == (1, [])
     succeeds(stele(*command))
     assert written(vault, "w") == ROWS
@@ -86,7 +95,7 @@ def test_an_unfinished_file_is_loaded_when_it_is_finished(stele, vault, copy):
 
 def test_a_load_whose_file_grows_late_is_finished_with_the_printed_flags(stele, vault, copy):
     path = copy(CSV, CSV.index(b"k01900"), BlockingLedger, "bulk")
-    command = "bulk", vault.name, "w", path, "--key", "id", "--refuse-growth"
+    command = "bulk", vault.name, "w", path, "--key", "id"
     refused = stele(*command)
     assert (refused.code, len(written(vault, "w"))) == (1, 1_900)
     succeeds(stele(*command, *advised(r"repeat with (--.*?) to load", refused.err)))

@@ -5,7 +5,6 @@ from __future__ import annotations
 import errno
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -37,40 +36,16 @@ def test_a_load_from_a_pipe(stele: Stele, ledger: str) -> None:
     out, err = loading.communicate(
         b"id,n\n" + b"".join(b"k%d,%d\n" % (n, n) for n in range(20_000)), TIMEOUT_S
     )
-    assert (loading.returncode, err.count(b"\n")) == (0, 1)
-    report = json.loads(out)
-    assert report["accepted"] == 20_000
-    assert f"--idempotency-key {report['idempotency_key']}".encode() in err
-
-
-def test_a_load_that_was_killed_can_be_finished(stele: Stele, ledger: str) -> None:
-    lines = b'{"key":"a","data":{}}\n{"key":"b","data":{}}\n'
-    loading = start("bulk", ledger, "t", "-")
-    assert loading.stdin is not None
-    assert loading.stderr is not None
-    loading.stdin.write(lines[: len(lines) // 2])
-    loading.stdin.flush()
-    said = loading.stderr.readline().decode()
-    loading.kill()
-    loading.communicate()
-    (load_key,) = re.findall(r"--idempotency-key (\S+)", said)
-    again = start("bulk", ledger, "t", "-", "--idempotency-key", load_key, "-o", "json")
-    out, err = again.communicate(lines, TIMEOUT_S)
-    assert (again.returncode, err) == (0, b"")
-    assert (json.loads(out)["accepted"], json.loads(out)["duplicates"]) == (2, 1)
+    assert (loading.returncode, err, json.loads(out)["accepted"]) == (0, b"", 20_000)
 
 
 @pytest.mark.parametrize("ending", [signal.SIGINT, signal.SIGTERM])
-def test_a_signal_ends_it_at_once_and_it_says_how_to_go_on(
-    stele: Stele, ledger: str, ending: signal.Signals
-) -> None:
+def test_a_signal_ends_it_at_once(ledger: str, ending: signal.Signals) -> None:
     """The source is a pipe that stays silent, so something is blocked in a read when the signal comes."""
     loading = start("bulk", ledger, "t", "-")
     assert loading.stdin is not None
-    loading.stdin.write(b'{"key":"a","data":{}}\n')
+    loading.stdin.write(b'{"data":{}}\n' * 200_000)  # More than a pipe holds, so the command is reading.
     loading.stdin.flush()
-    while stele("document", "get", ledger, "t", "a").code != 0:
-        assert loading.poll() is None
     loading.send_signal(ending)
     # The pipe is still open: communicate() would close it.
     code = loading.wait(TIMEOUT_S)
@@ -79,7 +54,6 @@ def test_a_signal_ends_it_at_once_and_it_says_how_to_go_on(
     loading.stdin.close()
     assert code == -ending
     assert "interrupted" in err
-    assert "--idempotency-key" in err
     assert "Traceback" not in err
 
 
@@ -280,10 +254,3 @@ def test_watch_does_not_resume_after_a_change_that_it_could_not_print(
     assert stele("document", "put", ledger, "t", "k", "{}").code == 0
     monkeypatch.setattr("stele.cli.watch.item_of", until_full)
     assert f"--after {first['position']}" in stele("watch", ledger, "--from", "0").err
-
-
-def test_a_pipe_that_breaks_off_names_the_key_to_resume(ledger):
-    process = start("bulk", ledger, "t", "-", "--key", "id", "--idempotency-key", "resume-me")
-    _, err = process.communicate(b'[{"id":1},\n{"id"', timeout=60)
-    assert process.returncode != 0
-    assert b"--idempotency-key resume-me" in err

@@ -138,7 +138,9 @@ async def test_a_growing_log_is_attached_up_to_its_first_size(ledger, tmp_path, 
     path, content = tmp_path / "a", content_of(CHUNK_SIZE_BYTES // 2 + 5).hex().encode()
     path.write_bytes(content)
     with path.open("ab", buffering=0) as log:
-        first = await ledger.attach("people", "p", path, progress=lambda *_: log.write(b"line\n"))
+        first = await ledger.attach(
+            "people", "p", path, progress=lambda *_: log.write(b"line\n"), refuse_growth=False
+        )
     assert await fetched(ledger, first) == content
     assert [f" {path.stat().st_size - len(content)} " in each for each in client_log()] == [True]
 
@@ -148,7 +150,9 @@ async def test_the_next_call_attaches_what_an_open_file_has_gained(ledger, tmp_p
     path = tmp_path / "a"
     path.write_bytes(content)
     with path.open("ab", buffering=0) as log, path.open("rb") as file:
-        first = await ledger.attach("people", "p", file, progress=lambda *_: log.write(b"line\n"))
+        first = await ledger.attach(
+            "people", "p", file, progress=lambda *_: log.write(b"line\n"), refuse_growth=False
+        )
         rest = await ledger.attach("people", "p", file, name="rest")
     assert await fetched(ledger, first) == content
     assert content + await fetched(ledger, rest) == path.read_bytes()

@@ -2,9 +2,11 @@
 
 import json
 
+import pytest
+
 from stele.client.bulk.lines import chunks_of
 from stele.client.bulk.target import BulkTarget
-from stele.load import LoadOptions, Records
+from stele.load import InputError, LoadOptions, Records
 from stele.rules.declaration import Declaration, Field
 
 AMOUNTS = Declaration((Field("DECIMAL", "amount", False, 18, 2),))
@@ -36,3 +38,10 @@ def first_line(path, declaration=None, held=(), **flags):
     records = Records(path, LoadOptions(**flags), warn=lambda _: None)
     records.follow(BulkTarget("t", declaration, held))
     return next(iter(records))
+
+
+def refusal(path, declaration=None, held=(), **flags):
+    """The message with which the file is refused before any of it is sent."""
+    with pytest.raises(InputError) as raised:
+        first_line(path, declaration, held, **flags)
+    return str(raised.value)

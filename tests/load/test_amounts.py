@@ -3,7 +3,7 @@
 import pytest
 
 from stele.load import InputError
-from tests.load.files import AMOUNTS, amounts, first_line, loaded, saved
+from tests.load.files import AMOUNTS, amounts, first_line, loaded, refusal, saved
 
 
 def column(tmp_path, *cells, delimiter=",", name="amount"):
@@ -82,15 +82,9 @@ def test_a_point_that_may_separate_thousands_needs_the_option(tmp_path, delimite
         first_line(path, AMOUNTS)
     with pytest.raises(InputError, match=r"line 2: .*--decimal"):
         first_line(path, held=[{"amount": 1}])
-    assert loaded(path)[0][0]["amount"] == cell
+    assert "--decimal" in refusal(path)
     assert amounts(path, decimal=",") == ["-3000.00", "250.00"]
     assert amounts(column(tmp_path, cell, "2.5", delimiter=delimiter)) == ["-3.00", "2.50"]
-
-
-def test_three_decimals_get_a_warning_only_in_amounts(tmp_path):
-    assert loaded(column(tmp_path, "1.234", name="width")) == ([{"id": "a", "width": 1.234}], "")
-    assert "--decimal" in loaded(column(tmp_path, "1.234"))[1]
-    assert loaded(column(tmp_path, "1.234"), decimal=".") == ([{"id": "a", "amount": 1.234}], "")
 
 
 @pytest.mark.parametrize("cell", [" $-   ", "$ -", " -   € ", "CHF –", "£—", "-\xa0zł", " -   ", "R$ - "])
@@ -114,14 +108,16 @@ def test_the_dash_of_the_accounting_format_is_zero(tmp_path, cell):
 )
 def test_the_decimal_mark_applies_to_an_undeclared_table(tmp_path, mark, cells, values):
     path = column(tmp_path, *cells, delimiter=";")
-    found, notices = loaded(path, decimal=mark)
-    assert ([each["amount"] for each in found], bool(notices)) == (values or cells, not values)
+    if values is None:
+        assert "--text amount" in refusal(path, decimal=mark)
+    found, notices = loaded(path, decimal=mark, text=() if values else "amount")
+    assert ([each["amount"] for each in found], notices) == (values or cells, "")
     repeated = "amount=number" if values else "amount=text"
     assert loaded(path, decimal=mark, inferred=repeated)[0] == found
 
 
-@pytest.mark.parametrize(
-    ("name", "cell"), [("section", "1,10"), ("host", "10.200.100.101"), ("tel", "+41 791")]
-)
-def test_the_decimal_mark_leaves_codes_alone(tmp_path, name, cell):
-    assert loaded(column(tmp_path, cell, delimiter=";", name=name), decimal=",")[0][0][name] == cell
+def test_the_decimal_mark_leaves_codes_alone(tmp_path):
+    path = column(tmp_path, "1,10", delimiter=";", name="section")
+    assert loaded(path, decimal=",")[0][0]["section"] == "1,10"
+    for cell in ("10.200.100.101", "+41 791"):
+        assert "--text x" in refusal(column(tmp_path, cell, delimiter=";", name="x"), decimal=",")

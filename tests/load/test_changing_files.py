@@ -1,11 +1,8 @@
-"""A load takes the whole records of a growing file, and fails if its file changes otherwise."""
+"""A load fails if its file changes. On request, it takes the whole records of a growing file."""
 
-import gzip
 import io
 import json
 import os
-import random
-import tarfile
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -26,6 +23,7 @@ LOGS = {
     "a.csv": ["id,t\r\na,é\r\n", 'b,"ß€\nx"\r\n', "c,𝄞\r\n"],
 }
 DOCUMENTS = [{"id": "a", "t": "é"}, {"id": "b", "t": "ß€\nx"}, {"id": "c", "t": "𝄞"}]
+LIVE = LoadOptions(key="id", refuse_growth=False)
 
 
 def append(path, content):
@@ -38,10 +36,12 @@ def documents_of(lines):
     return [json.loads(line)["data"] for line in text.splitlines()]
 
 
-def load_growing(path, added, *, given=None, **flags):
+def load_growing(path, added, *, given=None, refuse_growth=False, **flags):
     """Load a file that gains `added` once it is open. Returns the documents and the notices."""
     notices = []
-    records = Records(given or path, LoadOptions(key="id", **flags), warn=notices.append)
+    records = Records(
+        given or path, LoadOptions(key="id", refuse_growth=refuse_growth, **flags), warn=notices.append
+    )
     with records.open() as source:
         append(path, added)
         documents = documents_of(records.lines(source))
@@ -71,10 +71,11 @@ def test_a_file_that_grows_from_any_size_gives_its_whole_records(
 
 
 @pytest.mark.parametrize("name", LOGS)
-def test_an_unchanged_file_needs_no_last_line_end(tmp_path, name):
+def test_an_unchanged_file_needs_no_last_line_end(tmp_path, name, client_log):
     path = tmp_path / name
     path.write_bytes("".join(LOGS[name]).rstrip().encode())
-    assert load_growing(path, b"") == (DOCUMENTS, [])
+    assert documents_of(Records(path, LoadOptions(key="id"))) == DOCUMENTS
+    assert not client_log()
 
 
 @pytest.mark.parametrize("name", ["a.ndjson", "a.json"])
@@ -88,7 +89,7 @@ def test_a_log_that_was_just_rotated_may_gain_its_first_record(tmp_path, name):
 def test_a_file_may_grow_after_its_check(tmp_path, name):
     path, notices = tmp_path / name, []
     path.write_bytes("".join(LOGS[name][:2]).encode())
-    lines = iter(Records(path, LoadOptions(key="id"), warn=notices.append))
+    lines = iter(Records(path, LIVE, warn=notices.append))
     first = next(lines)
     append(path, LOGS[name][2].encode())
     assert (documents_of([first, *lines]), len(notices)) == (DOCUMENTS[:2], 1)
@@ -105,7 +106,7 @@ def test_a_table_is_proposed_for_a_growing_file_on_standard_input(tmp_path, monk
     monkeypatch.setattr(user_files._Unchanged, "_status", grow)
     with path.open() as file:
         monkeypatch.setattr("sys.stdin", file)
-        assert [each.name for each in Records("-", LoadOptions(key="id")).propose().fields] == ["id"]
+        assert [each.name for each in Records("-", LIVE).propose().fields] == ["id"]
 
 
 def test_half_a_json_line_of_a_paused_writer_is_refused(tmp_path):
@@ -115,16 +116,12 @@ def test_half_a_json_line_of_a_paused_writer_is_refused(tmp_path):
     assert (list(records)[1:], list(records.reasons)) == ([b"null"], [2])
 
 
-def test_the_last_csv_line_of_a_paused_writer_is_reported_or_skipped(tmp_path, client_log):
+def test_the_unfinished_last_line_of_a_live_csv_log_needs_a_flag(tmp_path):
     path = tmp_path / "a.csv"
     path.write_text("id,t\na,one\nb,t")
+    with pytest.raises(InputError, match="--skip-last-lines 1"):
+        next(iter(Records(path, LIVE)))
     assert load_growing(path, b"", skip_last_lines=1)[0] == [{"id": "a", "t": "one"}]
-    assert not client_log()
-    list(Records(path))
-    assert len(client_log()) == 1
-    os.utime(path, (1, 1))  # A writer may pause for any time.
-    list(Records(path))
-    assert len(client_log()) == 2
 
 
 def test_a_csv_line_that_is_continued_after_it_was_taken_fails_the_load(tmp_path):
@@ -179,8 +176,6 @@ def workbook():
         ("line.json", lambda: b'[{"id": "a"}, {"id'),
         ("first.ndjson", lambda: b'{"id": "a'),
         ("header.csv", lambda: b"id,na"),
-        ("a.csv.gz", lambda: gzip.compress(b"id\na\n")),
-        ("a.ndjson.gz", lambda: gzip.compress(b'{"id": "a"}\n')),
         ("a.parquet", parquet),
         ("a.xlsx", workbook),
     ],
@@ -196,7 +191,7 @@ def test_a_file_without_a_usable_start_must_not_grow(tmp_path, name, make):
 def test_a_file_that_grows_and_is_rewritten_is_refused(tmp_path, place, reads):
     path, content = tmp_path / "a", bytearray(400_000)
     path.write_bytes(content)
-    with open_unchanged(str(path), "a") as file:
+    with open_unchanged(str(path), "a", refuse_growth=False) as file:
         for _ in range(2):
             file.read1(50_000)
         content[place] = 1
@@ -209,7 +204,7 @@ def test_a_file_that_grows_and_is_rewritten_is_refused(tmp_path, place, reads):
 def test_a_file_that_grows_and_then_shrinks_is_refused(tmp_path):
     path = tmp_path / "a"
     path.write_bytes(bytes(100_000))
-    with open_unchanged(str(path), "a") as file:
+    with open_unchanged(str(path), "a", refuse_growth=False) as file:
         append(path, b"more")
         file.read1(50_000)
         os.truncate(path, 100_000)
@@ -221,7 +216,7 @@ def test_a_busy_file_is_not_compared_on_every_read(tmp_path, monkeypatch):
     path, compared, hash_range = tmp_path / "a", [], user_files._Unchanged._hash_range
     path.write_bytes(bytes(1_000_000))
     monkeypatch.setattr(user_files._Unchanged, "_hash_range", lambda *a: compared.append(hash_range(*a)))
-    with open_unchanged(str(path), "a") as file:
+    with open_unchanged(str(path), "a", refuse_growth=False) as file:
         for _ in range(100):
             file.read1(10_000)
             append(path, b"more")
@@ -278,61 +273,6 @@ def test_a_touched_file_is_read_until_it_is_rewritten(tmp_path, offsets):
             check_unchanged(file)
 
 
-def tar(kind=tarfile.PAX_FORMAT):
-    with tarfile.open(fileobj=(file := io.BytesIO()), mode="w", format=kind) as archive:
-        archive.addfile(tarfile.TarInfo("notes\n.txt"))
-    return file.getvalue()
-
-
-def cpio(header):
-    """The first member of an archive. Like the file in it, its header is ASCII."""
-    return header + b"notes\n.txt\0" + b"a line\n" * 9
-
-
-LOG = "𝄞 é\x1b[0m\x01\n" * 50_000
-TEXTS = {
-    **{
-        each: LOG.encode(each)
-        for each in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32")
-    },
-    "cp1252": "é€\n".encode("cp1252") * 9,
-    "crashed": b"a line\n" * 9 + bytes(100) + b"another\n",
-    "dated like cpio": b"070701 12:00:00 a line" + bytes(100) + b"another\n",
-    "digits like odc": (b"070707" + b"0" * 120 + b" ACME\0\0\n") * 9,
-    "digits like newc": (b"070701" + b"1234567890" * 12 + b" ACME\0\0\n") * 9,
-    "word like tar": b"-" * 256 + b"mustard\n" * 9,
-    "banner like armor": b"-----BEGIN JOB 1-----\n" * 9,
-    "later magic": b"a line\n%PDF-1.4\n" * 9,
-    "rotated": bytes(600_000) + b"a line\n" * 9,
-    "first line": "a line without an end".encode("utf-16"),
-    "cut utf-8": ("a" + "𝄞" * 200_000).encode(),
-    "cut utf-16": ("𝄞" * 200_000).encode("utf-16"),
-}
-OTHERS = {
-    "random": lambda: random.Random(1).randbytes(5_000),
-    "marked": lambda: b"\xff\xfe" + random.Random(1).randbytes(5_000),
-    "pdf": lambda: b"%PDF-1.4\n1 0 obj\n<< /Type /Catalog >>\nendobj\n",
-    "installer": lambda: b"#!/bin/sh\n" * 9_000 + gzip.compress(b"program", mtime=0),
-    "postscript": lambda: b"%!PS-Adobe-3.0\n",
-    "rtf": lambda: b"{\\rtf1\\ansi\n",
-    "age": lambda: b"age-encryption.org/v1\n-> X25519 ",
-    "gzip": lambda: b"\x1f\x8b\x08",
-    "age armor": lambda: b"-----BEGIN AGE ENCRYPTED FILE-----\n",
-    "armor": lambda: b"-----BEGIN PGP MESSAGE-----\n",
-    "cms": lambda: b"-----BEGIN CMS-----\n",
-    "pkcs7": lambda: b"-----BEGIN PKCS7-----\n",
-    "start of a zip": lambda: b"PK\x03\x04\x14",
-    "ar": lambda: b"!<arch>\nnotes.txt/",
-    "cpio odc": lambda: cpio(b"070707" + b"0" * 53 + b"%06o%011o" % (11, 63)),
-    "cpio newc": lambda: cpio(b"070701" + b"%08X" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 11, 0)),
-    "cpio crc": lambda: cpio(b"070702" + b"%08x" * 13 % (1, 0o100644, 0, 0, 1, 0, 63, 0, 0, 0, 0, 11, 5067)),
-    "tar": tar,
-    "gnu tar": lambda: tar(tarfile.GNU_FORMAT),
-    "zip": workbook,
-    "parquet": parquet,
-}
-
-
 def read_growing(path, content, size_bytes, **options):
     """Read a file as an attachment is read. It has only `size_bytes` of its content at first."""
     path.write_bytes(content[:size_bytes])
@@ -343,38 +283,22 @@ def read_growing(path, content, size_bytes, **options):
         return file.size_bytes, stream.tell()
 
 
-@pytest.mark.parametrize("kind", TEXTS)
-def test_text_in_any_encoding_may_grow_unless_that_is_refused(tmp_path, kind):
-    path, content = tmp_path / "a", TEXTS[kind]
+@pytest.mark.parametrize("content", [b"a line\n" * 9, b"%PDF-1.4\n\0\1" * 9], ids=["text", "binary"])
+def test_an_attachment_may_grow_only_on_request(tmp_path, content):
+    path = tmp_path / "a"
     for size_bytes in (0, 1, len(content) - 1):
-        assert read_growing(path, content, size_bytes) == (size_bytes, size_bytes)
-        with pytest.raises(user_files.FileChanged):
-            read_growing(path, content, size_bytes, refuse_growth=True)
-    assert read_growing(path, content, len(content), refuse_growth=True)[0] == len(content)
-
-
-@pytest.mark.parametrize("kind", OTHERS)
-def test_no_other_file_may_grow_whatever_it_began_with(tmp_path, kind):
-    path, content = tmp_path / "a", OTHERS[kind]()
-    for size_bytes in (0, 2, len(content) - 1):
-        with pytest.raises(user_files.FileChanged):
+        with pytest.raises(FileChanged):
             read_growing(path, content, size_bytes)
+        assert read_growing(path, content, size_bytes, refuse_growth=False) == (size_bytes, size_bytes)
     assert read_growing(path, content, len(content))[0] == len(content)
-
-
-@pytest.mark.parametrize("kind", OTHERS)
-def test_an_empty_file_that_becomes_another_format_is_not_loaded_as_an_empty_log(tmp_path, kind):
-    (path := tmp_path / "a").touch()
-    with pytest.raises(InputError, match="has changed"):
-        load_growing(path, OTHERS[kind]())
 
 
 @pytest.mark.parametrize("name", LOGS)
 @pytest.mark.parametrize("is_redirected", [False, True])
-def test_a_load_can_refuse_the_growth_of_text(tmp_path, monkeypatch, name, is_redirected):
+def test_a_load_refuses_growth_by_default(tmp_path, monkeypatch, name, is_redirected):
     path = tmp_path / name
     path.write_bytes("".join(LOGS[name][:2]).encode())
-    options = LoadOptions(key="id", format="csv" if name == "a.csv" else None, refuse_growth=True)
+    options = LoadOptions(key="id", format="csv" if name == "a.csv" else None)
     records = Records("-" if is_redirected else path, options)
     with path.open() as file:
         monkeypatch.setattr("sys.stdin", file)
@@ -384,15 +308,22 @@ def test_a_load_can_refuse_the_growth_of_text(tmp_path, monkeypatch, name, is_re
     assert load_growing(path, b"", refuse_growth=True) == (DOCUMENTS, [])
 
 
-def test_an_exhausted_stream_logs_a_warning(caplog):
+def test_a_used_up_stream_or_file_is_not_stored_as_empty():
+    def size_bytes_of(stream):
+        with UserFile(stream, "a") as file:
+            file.measure(10)
+            return file.size_bytes
+
     reading, writing = os.pipe()
     os.write(writing, b"abc")
     os.close(writing)
     with os.fdopen(reading, "rb") as pipe:
-        for expected in ((3, False), (0, True)):
-            with UserFile(pipe, "a") as file:
-                file.measure(10)
-            assert (file.size_bytes, "read as empty" in caplog.text) == expected
+        for stream in (pipe, seekable := io.BytesIO(b"abc")):
+            assert size_bytes_of(stream) == 3
+            with pytest.raises(InputError):
+                size_bytes_of(stream)
+    seekable.seek(0)
+    assert (size_bytes_of(seekable), size_bytes_of(io.BytesIO())) == (3, 0)
 
 
 def test_growth_during_the_last_comparison_is_refused(tmp_path, monkeypatch):

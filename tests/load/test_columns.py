@@ -12,13 +12,17 @@ from stele.load import InputError
 from stele.load.cells import is_integer
 from stele.load.columns import Column, documents
 from stele.load.inference import ROWS_AT_ONCE, profiles_of
-from tests.load.files import first_line, loaded, saved
+from tests.load.files import first_line, loaded, refusal, saved
 
 NULLS = frozenset({"", "NA"})
 
 
-def column(tmp_path, cells, name="x"):
-    found, notices = loaded(saved(tmp_path, f"n,{name}\n" + "".join(f'1,"{cell}"\n' for cell in cells)))
+def file_of(tmp_path, cells, name="x"):
+    return saved(tmp_path, f"n,{name}\n" + "".join(f'1,"{cell}"\n' for cell in cells))
+
+
+def column(tmp_path, cells, name="x", **flags):
+    found, notices = loaded(file_of(tmp_path, cells, name), **flags)
     return [each[name] for each in found], notices
 
 
@@ -43,7 +47,8 @@ def test_amounts_become_numbers(tmp_path, cells):
 
 
 @pytest.mark.parametrize(
-    "cells", ["007 1", "0x10", "1_000", "١", "TRUE", "2026-11-23", "23.11.2026", "nan", "a b 1"]
+    "cells",
+    ["007 1", "0x10", "1_000", "١", "TRUE", "2026-11-23", "23.11.2026", "nan", "a b 1", "R1 R2", "007 12a 8"],
 )
 def test_codes_stay_text(tmp_path, cells):
     assert column(tmp_path, cells.split()) == (cells.split(), "")
@@ -59,17 +64,17 @@ def test_codes_stay_text(tmp_path, cells):
         "9007199254740992",
         "007.50",
         "1,5",
-        "1,234.50 2.00",
-        "$9.50 $3.00",
+        "101,102 103",
+        "(1) (2)",
+        "R1.2 R1.3",
         "(5.00) 5.00- 12%",
         "2.5 3.5 n/a",
     ],
 )
-def test_what_may_be_numbers_stays_text_with_a_notice(tmp_path, cells):
-    values, notices = column(tmp_path, cells.split())
-    assert values == cells.split()
-    assert "'x'" in notices
-    assert "--number" in notices
+def test_what_may_be_numbers_or_codes_needs_a_flag(tmp_path, cells):
+    assert "--number x or --text x" in refusal(file_of(tmp_path, cells.split()))
+    assert column(tmp_path, cells.split(), text="x") == (cells.split(), "")
+    assert column(tmp_path, cells.split(), "version") == (cells.split(), "")
 
 
 def test_the_name_decides_where_the_cells_cannot(tmp_path):
@@ -119,7 +124,6 @@ def test_empty_cells_are_absent_or_null() -> None:
 
 
 def test_a_cell_of_another_kind_refuses_its_record_alone() -> None:
-    """Found only where the input cannot be read twice."""
     rows = [["1"]] * (ROWS_AT_ONCE + 5) + [["oops"], ["2"]]
     made, refused = read(rows, [Column("count", "integer")])
     assert list(refused) == [ROWS_AT_ONCE + 6]

@@ -4,16 +4,17 @@ import pytest
 
 from stele.load import InputError, LoadOptions, UsageError
 from stele.rules.declaration import Declaration, Field
-from tests.load.files import first_line, loaded, saved
+from tests.load.files import first_line, loaded, refusal, saved
 
 TIMES = Declaration((Field("TIMESTAMP", "at"),))
 
 
 def test_a_column_is_converted_whole_or_not_at_all(tmp_path):
     rows = "03-04-26,10-11-12,10-11-12\n" * 2500 + "2026-04-04,99-88-77,10-11-12\n"
-    found, notices = loaded(saved(tmp_path, "day,branch,Sort Code\n" + rows), date_format="%d-%m-%y")
+    path = saved(tmp_path, "day,branch,Sort Code\n" + rows)
+    assert "--text branch" in refusal(path, date_format="%d-%m-%y")
+    found, _ = loaded(path, date_format="%d-%m-%y", text="branch")
     assert found[0] == {"day": "2026-04-03", "branch": "10-11-12", "Sort Code": "10-11-12"}
-    assert "'99-88-77' in column 'branch'" in notices
 
 
 def test_a_format_that_fits_only_some_dates_refuses_the_file(tmp_path):

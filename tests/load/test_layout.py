@@ -7,7 +7,7 @@ import pytest
 
 from stele.load import InputError, LoadOptions, Records, UsageError
 from stele.rules.declaration import Declaration, Field
-from tests.load.files import AMOUNTS, amounts, first_line, loaded, saved
+from tests.load.files import AMOUNTS, amounts, first_line, loaded, refusal, saved
 
 TABLE = "day;payee;amount\n2026-03-01;Bakery;-4,50\n2026-03-02;Salary;2750,00\n"
 BOTH = ["-4.50", "2750.00"]
@@ -42,7 +42,7 @@ def test_title_lines_are_left_out(given, titles, delimiter):
     text, flags = (titles + TABLE).replace(";", delimiter), {"format": "csv", "decimal": ","}
     assert amounts(given(text), **flags) == BOTH
     found, notices = loaded(given(text), all_text=True, **flags)
-    assert ([each["payee"] for each in found], "--skip-lines" in notices) == (["Bakery", "Salary"], True)
+    assert ([each["payee"] for each in found], "left out" in notices) == (["Bakery", "Salary"], True)
     found, notices = loaded(given(text), AMOUNTS, skip_lines=titles.count("\n"), **flags)
     assert (len(found), notices) == (2, "")
 
@@ -51,13 +51,17 @@ def test_title_lines_are_left_out(given, titles, delimiter):
     "text", ["a,b\nx,n/a\ny,5\n", "a,2025\nx,n/a\ny,5\n", "a,b\n\nx,no fee\n\ny,5\n", "a,b\nx,amount\ny,z\n"]
 )
 def test_a_record_of_words_is_no_header(tmp_path, text):
-    assert [each["a"] for each in loaded(saved(tmp_path, text), AMOUNTS)[0]] == ["x", "y"]
+    path, flags = saved(tmp_path, text), {"all_text": True, "absent": "amount"}
+    if "2025" in text:
+        assert "line 1 " in refusal(path, AMOUNTS, **flags)
+    else:
+        assert [each["a"] for each in loaded(path, AMOUNTS, **flags)[0]] == ["x", "y"]
 
 
 def test_a_header_in_doubt_needs_the_option(tmp_path):
     path = saved(tmp_path, "Owner,Ada\na,b,c\nx,y,z\n")
     with pytest.raises(InputError, match=r"line 2: .*--skip-lines"):
-        first_line(path, AMOUNTS)
+        first_line(path, AMOUNTS, absent="amount")
     assert loaded(path, skip_lines=1) == ([{"a": "x", "b": "y", "c": "z"}], "")
     with pytest.raises(UsageError):
         LoadOptions(skip_lines=-1)
@@ -97,7 +101,7 @@ def test_a_shifted_row_is_refused(tmp_path, end):
 )
 def test_a_footer_is_left_out(given, footer):
     found, notices = loaded(given(TABLE + footer), AMOUNTS, format="csv", decimal=",")
-    assert ([each["amount"] for each in found], "--keep-total" in notices) == (BOTH, True)
+    assert ([each["amount"] for each in found], "left out" in notices) == (BOTH, True)
 
 
 @pytest.mark.parametrize("delimiter", ",;\t")
@@ -122,7 +126,7 @@ def test_empty_cells_without_a_name_may_be_surplus_or_lacking(given, delimiter, 
 )
 def test_a_delimiter_at_the_end_does_not_hide_a_shift(tmp_path, text):
     with pytest.raises(InputError, match="line 3: the record has"):
-        first_line(saved(tmp_path, text), AMOUNTS)
+        first_line(saved(tmp_path, text), AMOUNTS, absent="amount")
 
 
 def test_a_delimiter_at_the_end_may_follow_an_optional_cell(tmp_path):
@@ -135,12 +139,10 @@ def test_a_refusal_shows_an_empty_text(tmp_path):
         first_line(saved(tmp_path, 'a,amount\n1,"",3\n'), AMOUNTS)
 
 
-def test_an_opening_balance_is_loaded_with_a_warning(tmp_path):
-    found, notices = loaded(
-        saved(tmp_path, "day,text,amount\n2026-03-01,Opening balance,9\n2026-03-02,a,1\n")
-    )
-    assert len(found) == 2
-    assert "line 2" in notices
+def test_an_opening_balance_needs_a_flag(tmp_path):
+    path = saved(tmp_path, "day,text,amount\n2026-03-01,Opening balance,9\n2026-03-02,a,1\n")
+    assert "line 2" in refusal(path)
+    assert (amounts(path, keep_total=True), amounts(path, drop_total=True)) == (["9.00", "1.00"], ["1.00"])
 
 
 def test_a_short_last_record_is_no_total_for_the_name_of_its_payee(tmp_path):
@@ -164,14 +166,8 @@ def test_headers_match_declared_fields_in_any_case(tmp_path, key):
 def test_two_columns_for_one_field(tmp_path):
     with pytest.raises(InputError, match="'Amount', 'AMOUNT'"):
         first_line(saved(tmp_path, "Amount,AMOUNT\n1,2\n"), AMOUNTS)
-    found, notices = loaded(saved(tmp_path, "Amount,amount\n1,2\n"), AMOUNTS)
-    assert (found, "'Amount_'" in notices) == ([{"Amount_": 1, "amount": "2.00"}], True)
-
-
-@pytest.mark.parametrize(("name", "text"), [("x.csv", "id,Sum\na,1\n"), ("x.json", '{"id":"a","Sum":1}')])
-def test_a_declared_field_without_a_column_is_reported(tmp_path, name, text):
-    _, notices = loaded(saved(tmp_path, text, name), AMOUNTS, key="id")
-    assert ("'amount'" in notices, "'Sum'" in notices) == (True, True)
+    found, _ = loaded(saved(tmp_path, "Amount,amount\n1,2\n"), AMOUNTS)
+    assert found == [{"Amount_": 1, "amount": "2.00"}]
 
 
 def test_an_empty_column_is_named_in_a_proposal(tmp_path):

@@ -16,7 +16,7 @@ from stele.cli.exits import complain
 from stele.client.bulk.lines import chunks_of
 from stele.load import InputError, LoadOptions, Records, UsageError
 from stele.load.keys import key_rule
-from tests.load.files import first_line, loaded, saved
+from tests.load.files import first_line, loaded, refusal, saved
 
 
 def load(path: Path, encoding: str | None = None, **flags: Any) -> tuple[list[Any], dict[int, str]]:
@@ -43,14 +43,14 @@ def test_a_csv_file_of_text_comes_back_as_it_is(
 
 def test_a_repeated_load_converts_cells_as_the_first(tmp_path: Path) -> None:
     """The flags that it prints do not make types looser or stricter than those inferred."""
-    path = saved(tmp_path, "a=b;v;w\n1;1.234;x\n2;12.5;3.10\n")
+    path = saved(tmp_path, "a=b;v;w\n1;1.234;x\n2;12.5;y\n")
     records = Records(path)
     first = b"".join(chunk.data for chunk in chunks_of(records))
     inferred = records.inferred
     assert inferred == ("a=b=integer", "v=number", "w=text")
     lines, refused = load(path, inferred=inferred)
     assert (lines, refused) == ([json.loads(line) for line in first.splitlines()], {})
-    _, refused = load(saved(tmp_path, "a=b;v;w\n007;1.234;x\n2;12.5;3.10\n"), inferred=inferred)
+    _, refused = load(saved(tmp_path, "a=b;v;w\n007;1.234;x\n2;12.5;y\n"), inferred=inferred)
     assert list(refused) == [1]
     assert "'007' in column 'a=b' is not an integer as JSON writes it" in refused[1]
     with pytest.raises(UsageError, match="price=number"):
@@ -58,10 +58,10 @@ def test_a_repeated_load_converts_cells_as_the_first(tmp_path: Path) -> None:
 
 
 ORDERS = [
-    {"id": 1, "zip": "01234", "v": "3.10", "n": 1.5, "t": 'ü, "b"'},
-    {"id": 2, "zip": "99999", "v": "3.9"},
+    {"id": 1, "zip": "01234", "ver": "3.10", "n": 1.5, "t": 'ü, "b"'},
+    {"id": 2, "zip": "99999", "ver": "3.9"},
 ]
-TABLE = 'id,zip,v,n,t\n1,01234,3.10,1.5,"ü, ""b"""\n2,99999,3.9,,\n'
+TABLE = 'id,zip,ver,n,t\n1,01234,3.10,1.5,"ü, ""b"""\n2,99999,3.9,,\n'
 
 
 @pytest.mark.parametrize(
@@ -103,39 +103,30 @@ def test_a_table_is_the_same_however_it_was_saved(tmp_path: Path, content: str |
 def test_what_the_user_names_counts(tmp_path: Path) -> None:
     path = saved(tmp_path, TABLE.encode("cp1252"))
     lines, _ = load(
-        path, "cp1252", text=("id",), integer=("zip",), number=("v",), key_template="{zip}-{id}/{#}"
+        path, "cp1252", text=("id",), integer=("zip",), number=("ver",), key_template="{zip}-{id}/{#}"
     )
-    assert lines[0] == {"key": "1234-1/1", "data": ORDERS[0] | {"id": "1", "zip": 1234, "v": 3.1}}
+    assert lines[0] == {"key": "1234-1/1", "data": ORDERS[0] | {"id": "1", "zip": 1234, "ver": 3.1}}
     headless = saved(tmp_path, "a,a,\n1;2,3,4\n")
     assert load(headless, delimiter=",", columns='x, "y z",t')[0] == [
         {"data": {"x": "1;2", "y z": 3, "t": 4}}
     ]
 
 
-def test_numbers_in_doubt_are_loaded_as_text_and_reported(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """A semicolon suggests a spreadsheet whose numbers have a decimal comma."""
+def test_numbers_in_doubt_need_flags(tmp_path: Path) -> None:
     path = saved(tmp_path, "total;net;rate;n\n1.234;3,25;0.5;1\n987;1.234,5;1.234;n/a\n65;7;2;3\n")
-    (first, second, _), _ = load(path)
-    assert first["data"] == {"total": "1.234", "net": "3,25", "rate": 0.5, "n": "1"}
-    said = capsys.readouterr().err.splitlines()
-    assert ["'total';" in said[0], "'net', 'n';" in said[1], "'3,25'" in said[1]] == [True] * 3
-    (first, second, _), refused = load(
-        path, number=("total", "net"), integer=("n",), null=("n/a",), decimal=","
-    )
+    assert "--null n/a" in refusal(path)
+    assert "--decimal" in refusal(path, null="n/a")
+    assert "--decimal" in refusal(path, null="n/a", number="total")
+    assert "--text rate" in refusal(path, null="n/a", decimal=",")
+    (first, second, _), refused = load(path, null="n/a", decimal=",", text="rate")
     assert first["data"] == {"total": 1234, "net": 3.25, "rate": "0.5", "n": 1}
     assert (second["data"], refused) == ({"total": 987, "net": 1234.5, "rate": "1.234"}, {})
-    _, refused = load(path, number=("total",))
-    assert list(refused) == [1]
-    assert "--decimal" in refused[1]
 
 
-def test_an_index_without_a_name_is_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_an_index_without_a_name_is_kept(tmp_path: Path) -> None:
     """As pandas and R write it."""
-    lines, _ = load(saved(tmp_path, '"","a"\n"r1",1\n"r2",2\n'))
-    assert [line["data"] for line in lines] == [{"column1": "r1", "a": 1}, {"column1": "r2", "a": 2}]
-    assert "'column1'" in capsys.readouterr().err
+    found = loaded(saved(tmp_path, '"","a"\n"r1",1\n"r2",2\n'))
+    assert found == ([{"column1": "r1", "a": 1}, {"column1": "r2", "a": 2}], "")
 
 
 @pytest.mark.parametrize(
@@ -160,7 +151,7 @@ def test_a_file_that_is_in_doubt_is_refused_whole(tmp_path: Path, content: str |
 
 
 def test_a_record_that_is_wrong_is_held_back_alone(tmp_path: Path) -> None:
-    lines, refused = load(saved(tmp_path, "id,n\na,1\n,2\nc\nd,3,x\ne,4\n"), key="id")
+    lines, refused = load(saved(tmp_path, "id,n\na,u\n,v\nc\nd,w,x\ne,y\n"), key="id")
     assert [line and line["key"] for line in lines] == ["a", None, None, None, "e"]
     assert list(refused) == [2, 3, 4]
     assert ("'id' is not there" in refused[2], refused[3]) == (True, "has 1 cell, but the header has 2")
@@ -170,20 +161,6 @@ def test_the_header_of_a_joined_file_is_no_record(tmp_path: Path) -> None:
     lines, refused = load(saved(tmp_path, "id,n\na,1\n\ufeffid,n\nb,2\n"), key="id")
     assert [line and line["data"] for line in lines] == [{"id": "a", "n": 1}, None, {"id": "b", "n": 2}]
     assert list(refused) == [2]
-
-
-@pytest.mark.parametrize("name", ["x.csv", "x.json"])
-def test_records_that_replace_each_other_are_reported(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str
-) -> None:
-    orders = [{"id": number, "customer": f"c{number % 2}"} for number in range(4)]
-    table = "id,customer\n" + "".join(f"{each['id']},{each['customer']}\n" for each in orders)
-    path = saved(tmp_path, table if name == "x.csv" else json.dumps(orders), name)
-    load(path, key="id")
-    assert capsys.readouterr().err == ""
-    load(path, key="customer")
-    (said,) = capsys.readouterr().err.splitlines()
-    assert "record 3 replaces an earlier one, because both have the key 'c0'" in said
 
 
 def test_a_key_within_an_object(tmp_path: Path) -> None:
@@ -326,19 +303,19 @@ def test_a_first_row_that_is_a_record_is_not_dropped(tmp_path):
     path = saved(tmp_path, "a1,Ann,10\na2,Bob,20\n")
     with pytest.raises(InputError, match="--no-header"):
         first_line(path, columns="id,name,n")
-    assert "--no-header" in loaded(path)[1]
+    assert "--no-header" in refusal(path)
     both = [{"id": "a1", "name": "Ann", "n": 10}, {"id": "a2", "name": "Bob", "n": 20}]
     assert loaded(path, columns="id,name,n", no_header=True) == (both, "")
     assert loaded(path, columns="id,name,n", header=True) == (both[1:], "")
     assert loaded(saved(tmp_path, "Nr,Who,Sum\na2,Bob,20\n"), columns="id,name,n") == (both[1:], "")
-    assert "--no-header" in loaded(saved(tmp_path, "a,Ann\nb,Bob\n"), columns="id,name")[1]
+    assert "--no-header" in refusal(saved(tmp_path, "a,Ann\nb,Bob\n"), columns="id,name")
 
 
 @pytest.mark.parametrize("label", ["Total", "GRAND TOTAL:", "Summe"])
 def test_a_total_is_left_out(tmp_path, label):
     path = saved(tmp_path, f"id,n\n1,0.10\n2,0.20\n\n{label},0.30\n")
     found, notices = loaded(path, key="id")
-    assert (found, "--keep-total" in notices) == ([{"id": 1, "n": 0.1}, {"id": 2, "n": 0.2}], True)
+    assert (found, "left out" in notices) == ([{"id": 1, "n": 0.1}, {"id": 2, "n": 0.2}], True)
     found, notices = loaded(path, key="id", keep_total=True, text="id")
     assert (len(found), notices) == (3, "")
 
@@ -346,9 +323,11 @@ def test_a_total_is_left_out(tmp_path, label):
 @pytest.mark.parametrize(
     ("last", "is_doubted"), [(",31", True), ("Total,31", True), ("Total SE,30", True), ("c,30", False)]
 )
-def test_a_row_that_may_be_no_total_is_loaded(tmp_path, last, is_doubted):
-    found, notices = loaded(saved(tmp_path, f"id,n\na,10\nb,20\n{last}\n"))
-    assert (len(found), "total" in notices) == (3, is_doubted)
+def test_a_row_that_may_be_a_total_needs_a_flag(tmp_path, last, is_doubted):
+    path = saved(tmp_path, f"id,n\na,10\nb,20\n{last}\n")
+    if is_doubted:
+        assert "--keep-total" in refusal(path)
+    assert len(loaded(path, keep_total=is_doubted)[0]) == 3
 
 
 @pytest.mark.parametrize("delimiter", "\t,;")

@@ -1,11 +1,7 @@
 """A load follows its table's declaration, or the types that the table holds."""
 
-import io
-import sys
-
 import pytest
 
-from stele.client.bulk.target import BulkTarget
 from stele.load import InputError, LoadOptions, Records, UsageError
 from stele.rules.declaration import Check, Condition, Declaration, Field, field_text
 from tests.load.files import first_line, loaded, saved
@@ -72,7 +68,7 @@ def test_cells_get_the_declared_types(tmp_path):
 def test_a_violation_refuses_the_file_and_names_its_line(tmp_path, row, message):
     path = saved(tmp_path, 'id,amount,at,note\n"a\nz",1,,\n' + "a,1,,\n" * 2500 + row + "\n")
     with pytest.raises(InputError, match=f"line 2504: .*{message}"):
-        first_line(path, BOOKS, key="id", timezone="Europe/Berlin")
+        first_line(path, BOOKS, key="id", timezone="Europe/Berlin", keep_total=True)
 
 
 def test_no_zone_and_no_decimal_mark_is_guessed(tmp_path):
@@ -94,19 +90,6 @@ def test_json_is_converted_from_its_digits_and_checked(tmp_path):
         first_line(saved(tmp_path, lines, "x.json"), BOOKS)
 
 
-def test_a_pipe_is_checked_as_far_as_its_sample(monkeypatch):
-    def lines(text):
-        monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
-        records = Records("-", LoadOptions(format="csv"))
-        records.follow(BulkTarget("t", BOOKS))
-        return list(records), list(records.reasons)
-
-    with pytest.raises(InputError, match="line 3"):
-        lines("amount\n1\n-1\n")
-    sent, refused = lines("amount\n" + "1\n" * 10_000 + "-1\n2\n")
-    assert (len(sent), refused, sent[-1].data) == (10_002, [10_001], {"amount": "2.00"})
-
-
 def test_columns_get_the_types_that_the_table_holds(tmp_path):
     held = [{"ZIP": "01067", "n": 300.5, "ok": True, "tags": []}, {"n": None}]
     path = saved(tmp_path, "zip,n,ok,tags\n10115,3.10,TRUE,[1.50]\n80331,3.1,false,{}\n")
@@ -124,15 +107,13 @@ def test_a_column_of_another_type_than_the_tables_refuses_the_file(tmp_path, cel
     path = saved(tmp_path, f"zip\n10115\n{cell}\n")
     with pytest.raises(InputError, match=r"line 3: .*'zip'.*holds numbers"):
         first_line(path, held=[{"zip": 80331}])
-    found, notices = loaded(path, held=[{"zip": 80331}], text="zip")
-    assert (found[1], "'zip'" in notices) == ({"zip": cell}, True)
+    assert loaded(path, held=[{"zip": 80331}], text="zip")[0][1] == {"zip": cell}
 
 
-def test_json_of_other_types_and_unread_tables_are_reported(tmp_path):
-    path = saved(tmp_path, '{"id":"a","n":"5","m":1.5}', "x.json")
-    assert "in 'n', and" in loaded(path, held=[{"n": 1, "m": 1}], key="id")[1]
-    found, notices = loaded(saved(tmp_path, "n\n1\n"), held=None)
-    assert (found, "may not read" in notices) == ([{"n": 1}], True)
+def test_json_keeps_its_types_and_an_unread_table_gives_none(tmp_path):
+    path = saved(tmp_path, '{"id":"a","n":"5"}', "x.json")
+    assert loaded(path, held=[{"n": 1}], key="id") == ([{"id": "a", "n": "5"}], "")
+    assert loaded(saved(tmp_path, "n\n1\n"), held=None) == ([{"n": 1}], "")
 
 
 @pytest.mark.parametrize(

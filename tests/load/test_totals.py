@@ -1,4 +1,4 @@
-"""A total is left out or named, and a record is loaded."""
+"""A total is left out, a record is loaded, and a row that may be either refuses the file."""
 
 import io
 import random
@@ -9,7 +9,6 @@ from decimal import Decimal
 import pytest
 
 from stele.load import InputError, UsageError
-from stele.load.table_records import SAMPLE_ROWS_MAX
 from stele.rules.declaration import Declaration, Field
 from tests.load.files import AMOUNTS, amounts, first_line, loaded, saved
 from tests.load.test_typed_files import NOON, parquet, workbook
@@ -19,14 +18,20 @@ DAYS = "day,text,amount/2026-01-01,Tea,5.10/2026-01-02,Ink,6.25/"
 RENT = "account,amount/Rent,5.10/Rent,6.25/"
 
 
+def lines_in(message):
+    return [int(line) for line in re.findall(r"(?:line|row) (\d+) \(", message)]
+
+
 def outcome(path, declaration=None, **flags):
-    """The documents, the lines that are left out, and the lines that are in doubt."""
-    found, notices = loaded(path, declaration, **flags)
-    left_out, doubted = (
-        [int(line) for each in notices.splitlines() if word in each for line in re.findall(r"(\d+) \(", each)]
-        for word in ("left out as", "may be totals")
-    )
-    return found, left_out, doubted
+    """The documents, the lines that are left out, and the lines in doubt. With any of those, no documents."""
+    try:
+        found, notices = loaded(path, declaration, **flags)
+    except InputError as error:
+        doubted, _, left_out = str(error).partition("--drop-total")
+        if not left_out:
+            raise
+        return None, lines_in(left_out), lines_in(doubted)
+    return found, lines_in(notices), []
 
 
 def piped(monkeypatch, text):
@@ -61,7 +66,6 @@ def load(request, tmp_path, monkeypatch):
         (RENT + "Rent Total,11.35/Food,1.00", [4]),
         (RENT + "Total Rent,11.35/Food,1.00/Total Food,1.00/Grand Total,12.35", [4, 6, 7]),
         (RENT + "Rent Ergebnis,11.35/Food,1/Food,2/Zwischensumme,3/Gesamtergebnis,14.35", [4, 7, 8]),
-        (RENT + "Account Total,11.35", [4]),
         (RENT + "Total EUR (2 items),11.35", [4]),
         (RENT + "Rent 小計,11.35/総計,11.35", [4, 5]),
         (RENT + ",11.35/Food,1.00", [4]),
@@ -70,23 +74,17 @@ def load(request, tmp_path, monkeypatch):
         ("day,text,amount/2026-01-01,Tea,10/2026-01-02,Ink,20/Account Total,,30", [4]),
         (DAYS + ",Total January,11.35", [4]),
         (DAYS + ",,11.35", [4]),
-        ("text,qty,amount/a,1,3.00/b,2,4.00/Total,3,9.15", [4]),
-        ("text,fee,amount/a,5.10,300/b,6.25,20/Balance,11.35,915", [4]),
         ("note,text,amount/x,a,100/,b,200/,,300/,c,7", [4]),
-        ("item,amount,share/A,100,33.3/B,100,33.3/C,100,33.3/Total,300,100.0", [5]),
-        ("item,amount,share/A,100,33%/B,200,66%/Total,300,100%", [4]),
-        ("item,net,vat/A,10.10,1.92/B,20.30,3.86/Total,30.40,5.77", [4]),
-        ("item,unit,note,amount/a,EUR,x,10/b,EUR,y,20/Total,EUR,--,30", [4]),
-        ("item,amount/a,50/b,-50/Total,0", [4]),
+        ("item,amount,share/A,100,33.3/B,100,33.3/C,100,33.3/Grand Total,300,100.0", [5]),
+        ("item,amount,share/A,100,33%/B,200,66%/Grand Total,300,100%", [4]),
+        ("item,net,vat/A,10.10,1.92/B,20.30,3.86/Grand Total,30.40,5.77", [4]),
         ("item,amount/a,10/b,20/,30", [4]),
         ("region,town,amount/N,a,10/N,b,20/N,,30/S,c,7", [4]),
         ("item,amount/Food,1/Food Total,1/Rent,2/Rent,3/Rent Total,5/Total,6", [3, 6, 7]),
-        ("amount,text/10,a/20,b/30,Total", [4]),
-        ("year,text,n/2026,a,10/2026,b,20/2026,Total,30", [4]),
-        ("text,qty,price/a,1,5.10/b,2,6.25/Total,3,", [4]),
-        ("text,amount,rate/a,5.10,0.5/b,6.25,0.7/Total,11.35,0.6", [4]),
-        ("text,amount,balance/a,10,110/b,20,130/Total,30,130", [4]),
-        ("text,debit,credit/a,10,/b,,7/c,20,/Total,30,7", [5]),
+        ("text,qty,price/a,1,5.10/b,2,6.25/Grand Total,3,", [4]),
+        ("text,amount,rate/a,5.10,0.5/b,6.25,0.7/Grand Total,11.35,0.6", [4]),
+        ("text,amount,balance/a,10,110/b,20,130/Grand Total,30,130", [4]),
+        ("text,debit,credit/a,10,/b,,7/c,20,/Grand Total,30,7", [5]),
         (
             "a,b,n/N,x,1/N,x,2/N,x Total,3/N,y,4/N,y Total,4/N Total,,7/S,z,5/S Total,,5/Total,,12",
             [4, 6, 7, 9, 10],
@@ -95,13 +93,24 @@ def load(request, tmp_path, monkeypatch):
 )
 def test_totals_are_left_out(load, lines, totals):
     records = "/".join(line for number, line in enumerate(lines.split("/"), 1) if number not in totals)
-    assert load(lines) == (load(records, keep_total=True)[0], totals, [])
-    assert len(load(lines, keep_total=True)[0]) == lines.count("/")
+    flags = {"text": "share"} if "%" in lines else {}
+    assert load(lines, **flags) == (load(records, keep_total=True, **flags)[0], totals, [])
+    assert len(load(lines, keep_total=True, all_text=True)[0]) == lines.count("/")
 
 
 @pytest.mark.parametrize(
     ("lines", "doubted"),
     [
+        ("payee,amount/Shell,40/Esso,20/Total,60", [4]),
+        ("payee,memo,amount/Shell,x,40/Esso,y,20/Total,,60", [4]),
+        (RENT + "Account Total,11.35", [4]),
+        ("text,qty,amount/a,1,3.00/b,2,4.00/Total,3,9.15", [4]),
+        ("text,fee,amount/a,5.10,300/b,6.25,20/Balance,11.35,915", [4]),
+        ("item,amount/a,50/b,-50/Total,0", [4]),
+        ("amount,text/10,a/20,b/30,Total", [4]),
+        ("year,text,n/2026,a,10/2026,b,20/2026,Total,30", [4]),
+        ("item,unit,note,amount/a,EUR,x,10/b,EUR,y,20/Total,EUR,--,30", [4]),
+        ("id,amount/k1,100/k2,200/k3,300", []),
         (DAYS + "2026-01-31,Saldo,11.35", [4]),
         ("text,note,amount/a,x,1/b,y,1/Balance,,2", [4]),
         ("payee,memo,amount/Shell,fuel,20/Aral,fuel,30/Total Wash,,50/Esso,fuel,9", [4]),
@@ -165,9 +174,12 @@ def test_totals_are_left_out(load, lines, totals):
         ("text,rate/a,0.01/b,0.03/c,0.05/d,0.02", []),
     ],
 )
-def test_records_and_rows_in_doubt_are_loaded(load, lines, doubted):
+def test_records_are_loaded_and_rows_in_doubt_need_a_flag(load, lines, doubted):
     found, left_out, named = load(lines)
-    assert (len(found), left_out, named) == (lines.count("/"), [], doubted)
+    assert (left_out, named) == ([], doubted)
+    if doubted:
+        found, left_out, _ = load(lines, drop_total=True)
+    assert (len(found), left_out) == (lines.count("/") - len(doubted), doubted)
 
 
 @pytest.mark.parametrize("first", ["Rent Total,11.36", "Rent Total,99", ",11.36"])
@@ -176,20 +188,18 @@ def test_a_wrong_subtotal_does_not_hide_the_next(load, first):
     assert (left_out, doubted) == ([7], [4])
 
 
-def test_last_rows_with_only_a_name_are_records(load):
-    found, left_out, doubted = load(
-        "name,phone,city/Ada Lee,123,Bern/Ben Ng,456,Rom//Cleo Smith,,/Source: HR,,"
-    )
-    assert (len(found), left_out, doubted) == (3, [6], [5])
+def test_last_rows_with_only_a_name_may_be_records(load):
+    lines = "name,phone,city/Ada Lee,123,Bern/Ben Ng,456,Rom//Cleo Smith,,/Source: HR,,"
+    assert load(lines) == (None, [6], [5])
+    assert len(load(lines, keep_total=True, skip_last_lines=1)[0]) == 3
 
 
 def test_a_word_in_place_of_a_date_is_a_value_of_its_own(load):
-    found, left_out, doubted = load(DAYS + "pending,,11.35")
-    assert (len(found), left_out, doubted) == (3, [], [4])
+    assert load(DAYS + "pending,,11.35") == (None, [], [4])
 
 
 def test_a_large_mean_price_is_no_id(load):
-    assert load("item,amount,price/A,100,1500/B,250,2500/Total,350,2000")[1] == [4]
+    assert load("item,amount,price/A,100,1500/B,250,2500/Grand Total,350,2000")[1] == [4]
 
 
 def test_a_column_that_several_records_lack_is_no_key(load):
@@ -201,14 +211,12 @@ def test_a_column_that_several_records_lack_is_no_key(load):
     "last", ["Balance,915", "/Colgate Total,3", "Total Energies,40", "Final balance,500"]
 )
 def test_a_record_after_a_subtotal_is_no_remark(load, last):
-    found, left_out, _ = load(RENT + "Rent Total,11.35/" + last)
-    assert (len(found), left_out) == (3, [4])
+    assert load(RENT + "Rent Total,11.35/" + last)[1] == [4]
 
 
 @pytest.mark.parametrize("gap", ["", "/"])
 def test_a_dated_record_after_a_total_is_no_remark(load, gap):
-    found, left_out, _ = load(DAYS + f"Total,,11.35/{gap}2026-01-09,Final balance,500")
-    assert (len(found), left_out) == (3, [4])
+    assert load(DAYS + f"Total,,11.35/{gap}2026-01-09,Final balance,500")[1] == [4]
 
 
 @pytest.mark.parametrize(
@@ -220,8 +228,7 @@ def test_a_dated_record_after_a_total_is_no_remark(load, gap):
     ],
 )
 def test_a_key_is_never_a_sum(load, key):
-    found, left_out, doubted = load("loss,claim,amount/Partial,10,2000/Partial,20,3000/Total,30,5000", **key)
-    assert (len(found), left_out, doubted) == (3, [], [4])
+    assert load("loss,claim,amount/Partial,10,2000/Partial,20,3000/Total,30,5000", **key) == (None, [], [4])
 
 
 def test_a_subtotal_does_not_break_the_type_of_a_column(load):
@@ -235,9 +242,10 @@ def test_a_subtotal_does_not_change_the_types_of_a_sheet(tmp_path):
     assert found == [{"at": "2026-07-01T12:00:00.000000Z", "n": n} for n in (1, 2, 4)]
 
 
-def test_parquet_has_only_records(tmp_path):
-    found, left_out, doubted = outcome(parquet(tmp_path, text=["a", "b", "Total"], n=[1, 2, 3]))
-    assert (len(found), left_out, doubted) == (3, [], [3])
+def test_a_row_of_parquet_is_left_out_only_on_request(tmp_path):
+    path = parquet(tmp_path, text=["a", "b", "Grand Total", "c"], n=[1, 2, 3, 9])
+    assert outcome(path) == (None, [], [3])
+    assert [each["n"] for each in loaded(path, drop_total=True)[0]] == [1, 2, 9]
     with pytest.raises(UsageError):
         first_line(parquet(tmp_path, n=[1]), skip_last_lines=1)
 
@@ -246,7 +254,7 @@ def test_parquet_has_only_records(tmp_path):
 @pytest.mark.parametrize("is_pipe", [False, True])
 def test_the_totals_of_a_long_report_are_left_out(tmp_path, monkeypatch, is_pipe):
     draw, lines, records = random.Random(1), ["account,amount"], []
-    while len(records) < SAMPLE_ROWS_MAX + 2_000:
+    while len(records) < 12_000:
         group = [Decimal(draw.randrange(1, 10**9)) / 100 for _ in range(draw.choice([1, 2, 7, 600]))]
         lines += [*(f"Rent,{each}" for each in group), f"Rent Total,{sum(group)}"]
         records += group

@@ -12,7 +12,7 @@ import xlsxwriter
 
 from stele.load import InputError, LoadOptions, Records, UsageError
 from stele.rules.declaration import field_text
-from tests.load.files import AMOUNTS, amounts, first_line, loaded, saved
+from tests.load.files import AMOUNTS, amounts, first_line, loaded, refusal, saved
 
 NOON = datetime.fromisoformat("2026-07-01T12:00:00")
 
@@ -80,8 +80,7 @@ def test_nan_is_refused_or_empty(tmp_path):
 def test_a_time_gets_only_the_zone_that_is_named(tmp_path, kind):
     times = [NOON.replace(hour=0), NOON]
     path = parquet(tmp_path, at=times) if kind == "parquet" else workbook(tmp_path, [["at"], *zip(times)])
-    found, notices = loaded(path)
-    assert (found[1], "--timezone" in notices) == ({"at": "2026-07-01T12:00:00.000000"}, True)
+    assert loaded(path)[0][1] == {"at": "2026-07-01T12:00:00.000000"}
     zoned = [{"at": "2026-06-30T22:00:00.000000Z"}, {"at": "2026-07-01T10:00:00.000000Z"}]
     assert loaded(path, timezone="Europe/Berlin") == (zoned, "")
     declaration = proposed(path, timezone="Europe/Berlin")
@@ -147,9 +146,31 @@ def test_a_header_may_begin_like_parquet(tmp_path):
     assert loaded(saved(tmp_path, "PAR1,PAR2\n1,2\n"))[0] == [{"PAR1": 1, "PAR2": 2}]
 
 
-def test_amounts_that_a_sheet_has_as_text_get_a_warning(tmp_path):
-    documents, notices = loaded(workbook(tmp_path, [["amount"], ["1,234.5"], ["$7"]]))
-    assert (documents[0], "'amount'" in notices) == ({"amount": "1,234.5"}, True)
+def test_numbers_as_text_are_in_doubt_in_a_sheet_but_not_in_parquet(tmp_path):
+    assert loaded(workbook(tmp_path, [["amount"], ["1,234.5"], ["$7"]]))[0][0] == {"amount": 1234.5}
+    path = workbook(tmp_path, [["x"], ["9.50"]])
+    assert "--number x" in refusal(path)
+    assert loaded(path, number="x") == ([{"x": 9.5}], "")
+    found = loaded(parquet(tmp_path, x=["9.50"], amount=["$7"]))
+    assert found == ([{"x": "9.50", "amount": "$7"}], "")
+
+
+def test_a_number_that_a_sheet_may_have_cut_needs_a_flag(tmp_path):
+    path = workbook(tmp_path, [["card"], [4111111111111110]])
+    assert "--number card" in refusal(path)
+    assert loaded(path, number="card") == ([{"card": 4111111111111110}], "")
+
+
+def test_a_cell_that_is_merged_over_records_needs_a_flag(tmp_path):
+    with xlsxwriter.Workbook(path := tmp_path / "file") as book:
+        sheet = book.add_worksheet()
+        sheet.merge_range("A1:B2", "Report")
+        sheet.write_row("A4", ["amount", "account"])
+        sheet.write_column("A5", [5, 7])
+        sheet.merge_range("B5:B6", "Rent")
+    assert "B5" in refusal(path)
+    for merged, second in (("all", "Rent"), ("first", None)):
+        assert [each.get("account") for each in loaded(path, merged=merged)[0]] == ["Rent", second]
 
 
 def test_texts_and_numbers_of_a_column_have_their_own_decimal_marks(tmp_path):
@@ -192,12 +213,13 @@ def test_a_format_does_not_change_a_value(tmp_path):
         first_line(workbook(tmp_path, [["t"], [(-1.5 / 24, "h:mm")]]))
 
 
-def test_extension_types_are_converted_or_reported(tmp_path):
+def test_extension_types_are_converted_or_refused(tmp_path):
     flags = pa.ExtensionArray.from_storage(pa.bool8(), pa.array([1, 0], pa.int8()))
     assert loaded(parquet(tmp_path, ok=flags)) == ([{"ok": True}, {"ok": False}], "")
     month = pa.field("month", pa.int64(), metadata={"ARROW:extension:name": "example.month"})
     pq.write_table(pa.table([[674]], schema=pa.schema([month])), tmp_path / "file")
-    assert "'example.month'" in loaded(tmp_path / "file")[1]
+    assert "'example.month'" in refusal(tmp_path / "file")
+    assert loaded(tmp_path / "file", number="month") == ([{"month": 674}], "")
 
 
 @pytest.mark.parametrize(

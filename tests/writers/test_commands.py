@@ -159,7 +159,7 @@ def put_back(source, target):
 
 
 @pytest.mark.parametrize("name", ["upload"])
-def test_a_file_that_grows_is_stored_up_to_its_first_size(new_site):
+def test_a_file_that_grows_is_refused(new_site):
     site = new_site()
     site.advance()
     source = site.home / "source"
@@ -169,9 +169,7 @@ def test_a_file_that_grows_is_stored_up_to_its_first_size(new_site):
     assert run.is_held
     with source.open("ab") as file:
         file.write(content[60_000:])
-    assert run.finish().code == 0
-    site.stele("attachment get {name} t 1 source -o {out}/scan")
-    assert (site.out / "scan").read_bytes() == content[:60_000]
+    assert run.finish().code == 1
     site.succeed()
 
 

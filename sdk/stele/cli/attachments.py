@@ -19,7 +19,6 @@ from stele.cli.key_hints import hinting_at_key
 from stele.cli.progress import progress_bar
 from stele.cli.uncertain_files import list_uncertain
 from stele.cli.verdicts import report_verified
-from stele.client import BlockingLedger, Forbidden, NotFound
 from stele.client import File as AttachedFile
 from stele.client.files.attachments import OnProgress
 from stele.common.files import destination
@@ -45,7 +44,7 @@ def put_attachment(
     if_version: int | None = None,
     if_absent: Flag = False,
     idempotency_key: str | None = None,
-    refuse_growth: Flag = False,
+    refuse_growth: bool = True,
     unsigned: Flag = False,
     context: Context = (),
     session: Session = SESSION,
@@ -71,8 +70,8 @@ def put_attachment(
     idempotency_key
         A repeated command with the same key does not write again.
     refuse_growth
-        Fail if a text file grows meanwhile, as an unfinished copy does. By default it is taken for a log, and
-        stored up to the size that it had at first. Other files must never grow.
+        Fail if a file grows meanwhile, as an unfinished copy does. With --no-refuse-growth, a live log is
+        stored up to the size that it had at first.
     unsigned
         Write an unsigned revision although STELE_SIGN_AS is set. Signatures do not cover files.
     """
@@ -82,6 +81,11 @@ def put_attachment(
         raise UsageError("--name is for a single file")
     if STANDARD_INPUT in paths and (name is None or data == STANDARD_INPUT):
         raise UsageError("a file on standard input needs --name, and --data cannot come from there too")
+    if os.environ.get("STELE_SIGN_AS") and not unsigned:
+        raise UsageError(
+            "STELE_SIGN_AS is set, but a signature does not cover files: give --unsigned to write a revision "
+            "without a signature"
+        )
     files = [
         AttachedFile(sys.stdin.buffer if each == STANDARD_INPUT else each, name, media_type) for each in paths
     ]
@@ -91,8 +95,6 @@ def put_attachment(
         hinting_at_key(client, ledger, table, key),
         _progress("uploading") as progress,
     ):
-        if os.environ.get("STELE_SIGN_AS") and not unsigned:
-            _check_not_signed(client.ledger(ledger), table, key)
         attached = client.ledger(ledger).attach_many(
             table,
             key,
@@ -106,21 +108,6 @@ def put_attachment(
             refuse_growth=refuse_growth,
         )
     session.printer().items(attached.attachments, COLUMNS)
-
-
-def _check_not_signed(ledger: BlockingLedger, table: str, key: str) -> None:
-    """Raise UsageError if the document is signed; otherwise warn that the new revision will be unsigned."""
-    reason = "STELE_SIGN_AS is set, but a signature does not cover files"
-    try:
-        is_signed = bool(ledger.get(table, key, verify=False).signers)
-    except (NotFound, Forbidden):
-        is_signed = False
-    if is_signed:
-        raise UsageError(
-            f"{reason}, and document {key!r} would lose its signature: attach to another document, or give "
-            "--unsigned"
-        )
-    complain(f"warning: {reason}: the new revision is unsigned")
 
 
 @attachment_app.command(name="get")

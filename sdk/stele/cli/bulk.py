@@ -6,6 +6,7 @@ import shlex
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 from cyclopts import Parameter
@@ -14,18 +15,27 @@ from stele.cli.connection import SESSION, Flag, InputArgument, Output, Session
 from stele.cli.exits import Exit, complain
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import AUTHOR, Author
-from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, Ledger, SteleError
+from stele.client import Acknowledgement, BulkReport, IdempotencyKeyReused, Ledger, LinesRefused, SteleError
 from stele.client.bridge import blocking
 from stele.client.bulk.lines import Line
 from stele.client.session import idempotency_key_of
 from stele.common.errors import InputError
 from stele.format.visible import make_visible
-from stele.format.wording import plural
-from stele.load.options import DEFAULTS, LoadOptions
+from stele.load.options import LoadOptions
 from stele.load.records import LastRecordCut, Records
 from stele.query.syntax.declarations import create_table_text
 
 REFUSALS_SHOWN_MAX = 10
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Flags(LoadOptions):
+    """The options as flags. Only the one that is on by default has a negative form."""
+
+    refuse_growth: Annotated[bool, Parameter(negative="--no-refuse-growth")] = True
+
+
+_DEFAULTS = _Flags()
 
 
 def bulk(
@@ -34,7 +44,7 @@ def bulk(
     file: InputArgument,
     /,
     *,
-    flags: Annotated[LoadOptions, Parameter(name="*", negative="")] = DEFAULTS,
+    flags: Annotated[_Flags, Parameter(name="*", negative="")] = _DEFAULTS,
     declare: Flag = False,
     idempotency_key: str | None = None,
     author: Author = AUTHOR,
@@ -47,9 +57,10 @@ def bulk(
     repeat the command with the flags that it printed: nothing is written twice. Correct records in place; do
     not remove any.
 
-    Columns get the types that the table declares, or else those that it already holds. A file that does not
-    fit is refused before any of it is written. In a new column, integers and amounts such as 9.50 become
-    numbers; codes such as 007 and versions such as 3.9, 3.10 stay text. The file may be compressed with gzip.
+    Columns get the types that the table declares, or else those that it already holds. In a new column,
+    integers and amounts such as 9.50 become numbers, and codes such as 007 stay text. A file that does not
+    fit, or that has two readings, is refused before any of it is written, and the error names the flag that
+    decides. The file may be compressed with gzip. Standard input is read to its end first.
 
     Parameters
     ----------
@@ -58,16 +69,10 @@ def bulk(
     declare
         Print a CREATE TABLE statement that fits the file, and write nothing.
     idempotency_key
-        Identifies this load, so that it can be finished later; by default random.
+        Identifies this load, so that it can be finished later; by default random. A job that may be killed
+        before it prints the key needs its own.
     """
-    suggests_flags = False
-
-    def warn(notice: str) -> None:
-        nonlocal suggests_flags
-        suggests_flags |= " --" in notice
-        complain(notice)
-
-    records = Records(file, flags, warn=warn)
+    records = Records(file, flags, warn=complain)
     if declare:
         sys.stdout.write(make_visible(create_table_text(table, records.propose(), False)) + "\n")
         return Exit.OK
@@ -82,11 +87,6 @@ def bulk(
 
     def acknowledged(acknowledgements: list[Acknowledgement]) -> None:
         nonlocal started
-        if not started and idempotency_key is None:  # The process may be killed before it prints more.
-            complain(
-                f"if this load is interrupted, repeat it with {_repeat_flags(load_key, records)} "
-                "to load the rest"
-            )
         started = True
         bar.update(acknowledgements[-1].line, completed=source.position_bytes())
 
@@ -98,12 +98,15 @@ def bulk(
         ):
             reached = client.ledger(ledger, signer=signer)
             records.follow(blocking(Ledger._bulk_target, stepwise=True)(reached, table))
-            report = reached.bulk(
-                sent(records.lines(source)),
-                table=table,
-                idempotency_key=load_key,
-                on_acknowledged=acknowledged,
-            )
+            try:
+                report = reached.bulk(
+                    sent(records.lines(source)),
+                    table=table,
+                    idempotency_key=load_key,
+                    on_acknowledged=acknowledged,
+                )
+            except LinesRefused as refused:
+                report = refused.report
     except BaseException as error:
         if isinstance(error, IdempotencyKeyReused) and records.inferred:
             complain(
@@ -112,19 +115,16 @@ def bulk(
             )
         # Lines may be committed before their acknowledgement arrives.
         is_in_doubt = isinstance(error, SteleError) and error.may_have_happened
-        may_have_loaded = started or (is_sent and (is_in_doubt or isinstance(error, InputError)))
+        may_have_loaded = started or (
+            is_sent and (is_in_doubt or isinstance(error, InputError | KeyboardInterrupt))
+        )
         if isinstance(error, IdempotencyKeyReused | LastRecordCut):
             complain("what was loaded stays, and a load with another key writes those records a second time")
-        elif may_have_loaded or isinstance(error, KeyboardInterrupt):
+        elif may_have_loaded:
             complain(
                 f"what was loaded stays; repeat with {_repeat_flags(load_key, records)} to load the rest"
             )
         raise
-    if suggests_flags and report.accepted and idempotency_key is None:
-        complain(
-            f"if you repeat this load with other flags, also give --idempotency-key {load_key}, or its "
-            "records are written twice. Flags that change loaded records need an empty table"
-        )
     if records.added_bytes:
         complain(f"repeat with {_repeat_flags(load_key, records)} to load the rest")
     return _print_report(report, records, session)
@@ -145,10 +145,6 @@ def _print_report(report: BulkReport, records: Records, output: Output) -> int:
         item["refusals"] = refused
     output.printer().item(item)
     sys.stdout.flush()
-    if report.replaced:
-        complain(
-            f"{plural(report.replaced, 'record')} replaced a document with the same key; see the history"
-        )
     for refusal in refused[:REFUSALS_SHOWN_MAX]:
         complain(f"record {refusal.line} was refused: {refusal.problem.detail}")
     if report.refused > REFUSALS_SHOWN_MAX:

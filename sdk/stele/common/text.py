@@ -51,11 +51,6 @@ def decode(data: bytes, encoding: str = "utf-8") -> str:
     return decoder.feed(data, final=True)
 
 
-def decode_start(data: bytes, encoding: str) -> str:
-    """Decode the start of a file, which may end within a character. Raises NotText."""
-    return _Decoder(encoding).feed(data, final=False)
-
-
 def restored(text: str | bytes) -> str:
     """Undo changes of editors and mail programs: remove a byte order mark, and end lines in LF.
 

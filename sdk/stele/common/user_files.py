@@ -3,8 +3,8 @@
 `open_unchanged` is for callers that act on each piece at once. `UserFile` is for callers that commit the file
 as a whole, and can therefore compare its content first.
 
-Only text may grow while it is read, as a log does. The start of any other file is useless without its end.
-Text can also be an unfinished export, which only the user knows: `refuse_growth` makes all growth an error.
+A file that grows may be an unfinished copy, so growth is an error unless the caller turns `refuse_growth`
+off, as for a live log.
 """
 
 from __future__ import annotations
@@ -12,51 +12,34 @@ from __future__ import annotations
 import hashlib
 import io
 import os
-import re
 import stat
 import tempfile
 import threading
 import weakref
-from contextlib import suppress
 from typing import IO, Any
 
 from stele.common.errors import InputError
 from stele.common.observer import log_warning
-from stele.common.text import NotText, decode_start, is_marked
 
 _PIECE_SIZE_BYTES = 512 << 10
-
-_NOT_TEXT_START = re.compile(
-    rb"""
-      %PDF- | %!PS | \{\\rtf               # PDF, PostScript, RTF
-    | age-encryption\.org/                 # age
-    | -----BEGIN[ ](AGE|PGP|CMS|PKCS7)\b   # messages in ASCII armor
-    | PK\x03\x04 | \x1f\x8b                # ZIP, gzip
-    | !<arch>\n | .{257}ustar[ ]{0,2}\0    # ar, tar
-    """,
-    re.VERBOSE | re.DOTALL,
-)
-"""The magic bytes of documents, archives and ciphertexts whose start could pass for text."""
-_CPIO_HEADERS = (
-    (re.compile(b"070707[0-7]{53}([0-7]{6})[0-7]{11}"), 8),
-    (re.compile(b"(?i)07070[12][0-9a-f]{88}([0-9a-f]{8})[0-9a-f]{8}"), 16),
-)
-"""The ASCII headers of cpio, each with the base of its numbers. The group is the size of the file name."""
-_BINARY_BYTE = re.compile(b"[\x01-\x06\x0e-\x1a\x1c-\x1f]")
 
 
 class FileChanged(InputError):
     """A file has grown, shrunk or been rewritten since it was opened."""
 
+    _log_advice = "use a copy"
+
     def __init__(self, name: str) -> None:
         super().__init__(
             f"{name} has changed while it was read: wait until no program writes to it. "
-            "If it is a log that never ends, use a copy"
+            f"If it is a log that never ends, {self._log_advice}"
         )
 
 
 class FileGrown(FileChanged):
     """A file has only gained bytes at its end. If it `may_grow`, a reader can treat this as the end."""
+
+    _log_advice = "use a copy, or load or attach it with --no-refuse-growth (in Python, refuse_growth=False)"
 
     def __init__(self, name: str, first_size_bytes: int, added_bytes: int) -> None:
         super().__init__(name)
@@ -64,51 +47,19 @@ class FileGrown(FileChanged):
         self.added_bytes = added_bytes
 
 
-def _is_cpio(start: bytes) -> bool:
-    """Records of digits can resemble a header, so the file name must also end where the header says."""
-    for pattern, base in _CPIO_HEADERS:
-        if header := pattern.match(start):
-            return start.find(b"\0") + 1 == header.end() + int(header[1], base)
-    return False
+def open_unchanged(file: str | int, name: str, *, refuse_growth: bool = True) -> io.BufferedReader:
+    """Open a path or a descriptor. Reads raise FileChanged once a regular file grows, is cut or is rewritten.
 
-
-def _is_text(file: IO[bytes], encoding: str = "utf-8") -> bool:
-    """Judge a file by its present first piece, because it may have been empty when it was opened.
-
-    Text need not be valid UTF-8, because many logs have another encoding. A crash or a rotation can leave
-    NUL bytes in a log, but no other bytes that are typical of binary files.
-    """
-    position = file.tell()
-    file.seek(0)
-    start = file.read(_PIECE_SIZE_BYTES)
-    if not start.strip(b"\0"):  # The hole of a log that was truncated under its writer.
-        file.seek(max(0, file.seek(0, os.SEEK_END) - _PIECE_SIZE_BYTES))
-        start = file.read(_PIECE_SIZE_BYTES)
-    file.seek(position)
-    if _NOT_TEXT_START.match(start) or _is_cpio(start):
-        return False
-    if b"\0" not in start or (b"\n" in start and not _BINARY_BYTE.search(start)):
-        return True
-    for each in (encoding, "utf-16-le", "utf-16-be"):
-        with suppress(NotText):
-            if "\n" in decode_start(start, each) or is_marked(start):
-                return True
-    return False
-
-
-def open_unchanged(file: str | int, name: str, *, refuse_growth: bool = False) -> io.BufferedReader:
-    """Open a path or a descriptor. Reads raise FileChanged once a regular file is cut or rewritten.
-
-    A growing file is read up to its present size. There, reads raise FileGrown instead of returning b"", so
-    `readline` never returns half a line. With `refuse_growth`, the first read after the growth raises it.
+    Without `refuse_growth`, a growing file is read up to its present size. There, reads raise FileGrown
+    instead of returning b"", so `readline` never returns half a line.
     """
     return io.BufferedReader(_Unchanged(file, name, refuse_growth))
 
 
-def may_grow(file: IO[bytes], encoding: str) -> bool:
+def may_grow(file: IO[bytes]) -> bool:
     """Whether the caller may take FileGrown as the end of a file from `open_unchanged`."""
     raw = getattr(file, "raw", None)
-    return isinstance(raw, _Unchanged) and not raw.refuses_growth and _is_text(raw, encoding)
+    return isinstance(raw, _Unchanged) and not raw.refuses_growth
 
 
 def check_unchanged(file: IO[bytes]) -> None:
@@ -249,12 +200,12 @@ _spools: dict[int, _Spool] = {}
 class UserFile:
     """Context manager: thread-safe random access to a binary file, from its current position on.
 
-    A growing text file is read up to its measured size. On exit the file is at that position, or after an
-    exception back at its starting position. Worker threads left over from a cancelled call can no longer seek
-    in it. The methods block, and raise OSError and InputError.
+    Without `refuse_growth`, a growing file is read up to its measured size. On exit the file is at that
+    position, or after an exception back at its starting position. Worker threads left over from a cancelled
+    call can no longer seek in it. The methods block, and raise OSError and InputError.
     """
 
-    def __init__(self, stream: IO[bytes], name: str, *, refuse_growth: bool = False) -> None:
+    def __init__(self, stream: IO[bytes], name: str, *, refuse_growth: bool = True) -> None:
         self._stream, self._name, self._refuses_growth = stream, name, refuse_growth
         self._spool: _Spool | None = None
         if not (hasattr(stream, "seekable") and stream.seekable()):
@@ -290,28 +241,31 @@ class UserFile:
             self._file.seek(self._start)
 
     def measure(self, size_bytes_max: int) -> None:
-        """Compute the file's size and hash as `size_bytes` and `sha256`. Raises InputError if too large."""
+        """Compute `size_bytes` and `sha256`. Raises InputError if the file is too large or used up."""
         if self._spool is not None:
             self._spool.fill(self._stream, self._name, size_bytes_max)
         self.size_bytes = self._present_size_bytes()
         if self.size_bytes > size_bytes_max:
             raise InputError(f"{self._name} has more than the {size_bytes_max} bytes of a file: split it")
         if self._spool is not None and not self.size_bytes:
-            log_warning(f"{self._name} is read as empty: the stream has no content, or was already read")
-        elif self._start and not self.size_bytes:
-            log_warning(f"{self._name} is read as empty, because the open file is at its end: seek(0) first")
+            raise InputError(
+                f"the stream of {self._name} is empty, or was already read: open it again. To store no "
+                "content, give an empty file"
+            )
+        if self._start and not self.size_bytes:
+            raise InputError(f"the open file {self._name} is at its end: call seek(0) first")
         self.sha256 = self._present_sha256()
 
     def check_unchanged(self) -> None:
-        """Raise FileChanged for any change but the permitted growth of text. Seeks past the stored part."""
+        """Raise FileChanged for any change but permitted growth. Seeks past the stored part."""
         # Seeking to the file's end also discards what the file object has buffered.
         if self._present_size_bytes() < self.size_bytes or self._present_sha256() != self.sha256:
             raise FileChanged(self._name)
         self._added_bytes = max(0, self._present_size_bytes() - self.size_bytes)
+        if self._added_bytes and self._refuses_growth:
+            raise FileGrown(self._name, self.size_bytes, self._added_bytes)
         with self._lock:
             self._file.seek(self._held_start() + self.size_bytes)
-            if self._added_bytes and (self._refuses_growth or not _is_text(self._file)):
-                raise FileChanged(self._name)
 
     def read(self, offset_bytes: int, size_bytes_max: int) -> bytes:
         """Read bytes at an offset. Raises FileChanged if the file has become shorter since `measure`."""

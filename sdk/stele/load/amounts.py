@@ -32,6 +32,7 @@ _CURRENCIES = {name: name for name in f"{_CODES} {_LOCAL_NAMES}".split()} | {
 _SIGNS = {"+": "+", "(": "-"} | dict.fromkeys("-−–—‐‑‒﹣－", "-")
 _SIDES = {"CR": "CR", "DR": "-", "DB": "-"}
 _ZERO_LENGTH_MAX = 40
+_FULL_WIDTH = str.maketrans("０１２３４５６７８９．，", "0123456789.,")
 
 # The point in Rs.500 is no decimal mark. The dash in 20.- is no sign, so digits end with a digit.
 _parts = re.compile(
@@ -54,7 +55,7 @@ class Amount(NamedTuple):
 
 def amount_of(cell: str) -> Amount | None:
     """Parse a cell with digits, at most one sign and one currency, or an accounting zero; else None."""
-    found = _parts(cell.strip())
+    found = _parts((cell if cell.isascii() else cell.translate(_FULL_WIDTH)).strip())
     if found is None:
         return _zero_of(cell)
     meaning = _sign_and_currency(found[1], found[3])
@@ -126,5 +127,3 @@ class Notation(NamedTuple):
         # Card statements mark only refunds. Reading both as positive would add them to the charges.
         if self.has_credits and not amount.sign and re.search("[1-9]", amount.digits):
             raise ValueError("has no sign, whereas other amounts have CR; add DR or a sign")
-        if amount.sign == "CR" and not self.has_credits:
-            raise ValueError("has CR, unlike earlier amounts; load a file instead of a pipe")

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from datetime import UTC, datetime, tzinfo
 from decimal import Decimal, InvalidOperation
+from itertools import filterfalse
 from math import isfinite
 from typing import Any, Literal, NoReturn
 
@@ -19,7 +20,7 @@ from stele.rules.declaration import Field
 from stele.rules.values import Unfit, stored_value
 
 DecimalMark = Literal[".", ",", "unknown"]
-"""The decimal separator. "unknown": the user gave none, and the file hints that it may be a comma."""
+"""The decimal separator. "unknown": neither the user nor the file has decided it."""
 
 EMPTY_TEXT = "\ud800"
 """A sentinel for a cell that holds an empty string, since "" means a cell without a value.
@@ -38,7 +39,8 @@ is_numeral = re.compile(
     r"[+-]?(?:[0-9]{1,400}(?:\.[0-9]{0,400})?|\.[0-9]{1,400})(?:[eE][+-]?[0-9]{1,3})?"
 ).fullmatch
 has_leading_zero = re.compile(r"\s*[+-]?0[0-9]").match
-is_grouped = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:\.[0-9]{3})+").fullmatch
+is_ambiguous = re.compile(r"[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}").fullmatch
+_short_integer_matches = re.compile("0|-?[1-9][0-9]{0,14}").fullmatch
 _integer_matches = re.compile("0|-?[1-9][0-9]{0,15}").fullmatch
 is_iso_time = re.compile(
     r"([0-9]{4}-[0-9]{2}-[0-9]{2})(?:[Tt ]([0-9]{2}:[0-9]{2})(:[0-9]{2}(?:\.[0-9]+)?)?"
@@ -80,6 +82,13 @@ def is_integer(cell: str) -> bool:
     return _integer_matches(cell) is not None and -INTEGER_MAX <= int(cell) <= INTEGER_MAX
 
 
+def non_integers(cells: Iterable[str]) -> list[str]:
+    """The cells that fail `is_integer`. Much faster than a call for each."""
+    return [
+        cell for cell in filterfalse(_short_integer_matches, cells) if len(cell) < 16 or not is_integer(cell)
+    ]
+
+
 def is_value(cell: str) -> bool:
     """Whether a cell looks like a number, an amount or a date, and so is hardly a name."""
     return bool(_value_matches(cell.strip()) or (not cell.isalnum() and amount_of(cell)))
@@ -111,8 +120,10 @@ def digits_of(
         if notation is not None:
             notation.check(amount)
         text = "-" + amount.digits if amount.sign == "-" else amount.digits
-    if decimal_mark == "unknown" and is_grouped(text):
-        raise ValueError("may have a decimal point or a point between thousands; say which with --decimal")
+    if decimal_mark == "unknown" and is_ambiguous(text):
+        raise ValueError(
+            "may have decimals or thousands; name the decimal mark with --decimal . or --decimal ,"
+        )
     number = with_point(text, None if decimal_mark == "unknown" else decimal_mark)
     if is_numeral(number) is None:
         raise ValueError(

@@ -6,23 +6,28 @@ the table holds, the file's format, the column's cells.
 If a field holds numbers in the table's first 500 documents, its column accepts `5.25`, but not `01067`.
 This rule does not apply to JSON files, whose values keep their types.
 
-Cells such as `+4930`, `1e5` and `1,234.50` are loaded as text with a warning. So is a column that has both
-`3.9` and `3.10`, which may be versions. In case of doubt, the column's name decides: `amount` suggests
-numbers, and `version` suggests text.
+Cells such as `+4930` and `1e5` may be codes as well as numbers, and refuse the file. So does a column that
+has both `3.9` and `3.10`, which may be versions, and a column of numbers with a cell such as `n/a`. The
+column's name can decide: `amount` suggests numbers, and `version` suggests text.
 
-With `--decimal`, a column of amounts that has no type yet is loaded as numbers if both of these conditions
-hold:
+Amounts such as `12,50` in a column that has no type yet are loaded as numbers if one of these conditions
+holds:
 
-- Every cell is an amount that fits the decimal mark.
-- A cell has a comma or a currency, or the column has a name such as `amount`.
+- The column has a name such as `amount`, or a cell can only be an amount, such as `$5` or `1,234.50`.
+- A cell has a comma, and the file has commas in other amounts or semicolons between its cells, or `--decimal`
+  is given.
+
+Without `--decimal`, the cells of a column show its decimal mark. If they have two readings, as `1.250` has,
+a declared `INT` or the file's other numbers decide. A field with three or more decimals implies a point.
 
 `--date-format` applies to the fields that are declared as dates or times. It also applies to an undeclared
-text column, if every cell either fits the format or is already in ISO 8601. It does not convert a column
-that you name with `--text`, or a column whose name suggests a code, such as `sort_code`.
+text column in which a cell fits the format. It does not convert a column that you name with `--text`, or a
+column whose name suggests a code, such as `sort_code`.
 """
 
 from __future__ import annotations
 
+import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
@@ -30,33 +35,14 @@ from typing import Any
 
 from stele.client.bulk.target import BulkTarget
 from stele.common.errors import InputError, UsageError
-from stele.common.observer import Warn
 from stele.load.cells import DecimalMark
-from stele.load.columns import Column, ColumnType
+from stele.load.columns import Column, ColumnType, Origin
+from stele.load.dates import DateFormat
 from stele.load.inference import Profile, may_get_zeros, meaning_of
 from stele.load.options import LoadOptions, dates_of
 from stele.load.tables import Table, listed
 from stele.rules.declaration import Field, folded
 
-_NOTICES = {
-    "doubtful": "loaded as text, because they may be codes or versions, like 3.10, +4930 or 1e5, or have "
-    "more digits than a float: {names}; for numbers give --number {name}, or declare the table",
-    "grouped": "loaded as text, because a point in numbers may separate thousands: {names}; for numbers give "
-    "--number {name} and --decimal",
-    "thousands": "loaded with a decimal point, although a point may separate thousands, as in 3.000: "
-    "{names}; say which with --decimal and --number {name}",
-    "odd": "loaded as text, although most cells are numbers: {names}; one cell is {cell!r}. See --number, "
-    "--decimal and --null",
-    "file": "loaded as text, as the file has them, although they look like amounts: {names}; for numbers "
-    "give --number {name}",
-    "held": "loaded as text, as the table holds them, although they look like amounts: {names}; to compare "
-    "them by value, declare them as DECIMAL",
-    "zoneless": "loaded as text without a time zone, which the file does not have: {names}; name it with "
-    "--timezone, such as UTC or Europe/Berlin",
-    "mixed": "the table will hold values of several types in {names}, and comparisons find only one type",
-    "unread": "the types of {names} were inferred from this file alone, because you may not read the "
-    "table's documents; to be sure of them, declare the table, or give --text and --number",
-}
 _KINDS: Mapping[type, ColumnType] = {
     str: "text",
     int: "number",
@@ -74,7 +60,7 @@ _DECLARABLE: Mapping[ColumnType, tuple[str, ...]] = {
 }
 
 
-def held_types(documents: Iterable[Mapping[str, Any]]) -> dict[str, set[ColumnType]]:
+def _held_types(documents: Iterable[Mapping[str, Any]]) -> dict[str, set[ColumnType]]:
     """The types of the fields of some documents, by folded name, because queries ignore case."""
     found: defaultdict[str, set[ColumnType]] = defaultdict(set)
     for document in documents:
@@ -84,12 +70,12 @@ def held_types(documents: Iterable[Mapping[str, Any]]) -> dict[str, set[ColumnTy
     return dict(found)
 
 
-def _has_few_decimals(field: Field) -> bool:
-    return field.type == "INT" or (field.type == "DECIMAL" and field.scale < 3)
+def _has_three_decimals(field: Field | None) -> bool:
+    return field is not None and (field.type == "FLOAT" or field.scale >= 3)
 
 
 class Chooser:
-    """Chooses the types of one file's columns, and collects warnings about doubtful choices."""
+    """Chooses the types of one file's columns, and collects the doubts."""
 
     def __init__(
         self,
@@ -115,58 +101,49 @@ class Chooser:
         )
         declared = target.declaration.fields if target.declaration else ()
         self._declared = {columns[each.name]: each for each in declared if each.name in columns}
-        self._held, self._is_unread = held_types(target.documents or ()), target.documents is None
-        self._noticed: dict[str, list[Profile]] = {kind: [] for kind in _NOTICES}
+        self._held = _held_types(target.documents or ())
+        self._file_marks: set[DecimalMark] = set()
+        self._writes_commas = table.delimiter == ";"
+        """Whether the file's numbers are known to have commas, so that 1,250 is not a list."""
+        self.doubts: list[str] = []
+        """A message for each column that may be numbers as well as text. Its chosen type is text."""
 
-    def columns(self, profiles: Sequence[Profile], warn: Warn) -> list[Column]:
-        """Choose each column's type, and warn of surprising choices. Raises UsageError and InputError."""
+    def columns(self, profiles: Sequence[Profile]) -> list[Column]:
+        """Choose each column's type. Raises UsageError and InputError."""
         table = self._table
         if unknown := sorted(set(self._named) - set(table.names)):
             raise UsageError(f"there is no column {unknown[0]!r}; there are {listed(table.names)}")
+        self._writes_commas |= any(each.marks.has_commas and self._shows_mark(each) for each in profiles)
+        self._file_marks = {mark for each in profiles if self._shows_mark(each) for mark in each.marks.shown}
         zone = self._options.zone()
-        columns = [
-            self._column(each)._replace(
-                name=self._fields[each.name], zone=zone, is_exact=self._is_exact, notation=each.notation
+        return [
+            column._replace(
+                name=self._fields[each.name],
+                zone=zone,
+                is_exact=self._is_exact,
+                notation=each.notation,
+                date_format=self._date_format(column, each),
             )
-            for each in profiles
+            for each, column in zip(profiles, map(self._column, profiles), strict=True)
         ]
-        for column, profile in zip(columns, profiles, strict=True):
-            is_number = column.field is None and column.type in ("integer", "number")
-            is_guessed = self._is_typed_in(profile.name) and self._mark_of(profile) is None
-            if is_number and is_guessed and profile.signs_of_thousands:
-                self._noticed["thousands"].append(profile)
-        for kind, found in self._noticed.items():
-            if found:
-                names, cell = listed([each.name for each in found]), (found[0].odd or "")[:80]
-                warn(_NOTICES[kind].format(names=names, name=found[0].name, cell=cell))
-        return self._with_dates(columns, profiles, warn)
 
-    def _with_dates(self, columns: list[Column], profiles: Sequence[Profile], warn: Warn) -> list[Column]:
-        """Apply --date-format to declared dates and times, and to the text columns whose cells all fit."""
-        form = dates_of(self._options)
-        if form is None:
-            return columns
-        dated, misfits = set(), []
-        for column, profile in zip(columns, profiles, strict=True):
-            cells = profile.dates
-            if column.field is not None:
-                if column.field.type in ("DATE", "TIMESTAMP"):
-                    dated.add(column.name)
-            elif column.is_text and column.origin != "named" and cells and cells.are_found:
-                if may_get_zeros(profile.name):  # The sort code 10-11-12 is no date.
-                    continue
-                if cells.misfit is None:
-                    dated.add(column.name)
-                else:
-                    misfits.append(
-                        f"{self._table.name}: {cells.misfit[:80]!r} in column {profile.name!r} does not fit "
-                        f"--date-format {form.form!r}, unlike other cells"
-                    )
-        if misfits and not dated:
-            raise InputError(f"{misfits[0]}; correct the format or the cell, or see --null")
-        for misfit in misfits:
-            warn(f"{misfit}, so the whole column is loaded unchanged; see --text and --null")
-        return [each._replace(date_format=form) if each.name in dated else each for each in columns]
+    def _date_format(self, column: Column, profile: Profile) -> DateFormat | None:
+        """The form of a column that is declared as dates or times, or has cells that fit --date-format."""
+        form, cells, name = dates_of(self._options), profile.dates, profile.name
+        if profile.date_readings is not None:
+            return profile.date_readings.form(self._table.name, name)
+        if column.field is not None:
+            return form if column.field.type in ("DATE", "TIMESTAMP") else None
+        is_open = column.is_text and column.origin != "named" and not may_get_zeros(name)  # As 10-11-12.
+        if not (form and is_open and cells and cells.are_found):
+            return None
+        if cells.misfit is not None:
+            raise InputError(
+                f"{self._table.name}: {cells.misfit[:80]!r} in column {name!r} does not fit --date-format "
+                f"{form.form!r}, unlike other cells; correct the format or the cell, see --null, or give "
+                f"--text {shlex.quote(name)}"
+            )
+        return form
 
     def _column(self, profile: Profile) -> Column:
         name = profile.name
@@ -174,40 +151,65 @@ class Chooser:
         mark = self._mark_of(profile)
         if name in self._declared:
             return self._declared_column(name, mark)
-        held = self._held.get(folded(name), set())
         if name in self._named or (self._options.all_text and given != "json"):
-            kind = self._named.get(name, "text")
-            if profile.has_values and held - {"number" if kind == "integer" else kind}:
-                self._noticed["mixed"].append(profile)
-            if name in self._earlier:
-                return Column(name, kind, decimal_mark=mark if self._options.decimal else None)
-            return Column(name, kind, "named", mark)
-        if len(held) > 1:
-            self._noticed["mixed"].append(profile)
-        elif held and not (given == "time" and held == {"text"}):
-            return self._held_column(profile, next(iter(held)), mark)
-        if given is None and self._is_unread and profile.has_values:
-            self._noticed["unread"].append(profile)
-        is_text_of_file = given == "text" and profile.odd is None
-        if profile.follows_mark and mark is not None and not is_text_of_file and name not in self._keys:
+            origin: Origin = "inferred" if name in self._earlier else "named"
+            return Column(name, self._named.get(name, "text"), origin, mark)
+        held = self._held.get(folded(name), set())
+        if len(held) == 1 and not (given == "time" and held == {"text"}):
+            return Column(name, next(iter(held)), "held", mark)
+        if given in (None, "text") and self._has_local_amounts(profile):
             return Column(name, "number", decimal_mark=mark)
-        return self._inferred(profile) if given is None else self._column_typed_by_file(profile, given)
+        return self._inferred(profile, mark) if given is None else self._column_typed_by_file(profile, given)
 
     def _is_typed_in(self, name: str) -> bool:
         """Whether the file stores a column's numbers as text, which may have any decimal mark."""
         table = self._table
         return table.delimiter is not None or table.types.get(name) == "text" or name in table.mixed
 
+    def _has_local_amounts(self, profile: Profile) -> bool:
+        """Whether a column has only amounts, and some of them are not plain numbers."""
+        name, meaning, is_told = profile.name, meaning_of(profile.name), self._options.decimal is not None
+        if (
+            profile.verdict != "text"
+            or not (profile.has_values and profile.are_amounts)
+            or profile.has_padded
+        ):
+            return False
+        if meaning == "code" or name in self._keys or (self._table.has_schema and not is_told):
+            return False
+        is_no_list = profile.marks.has_commas and (is_told or self._writes_commas)
+        return meaning == "amount" or profile.shows_money or is_no_list
+
+    def _shows_mark(self, profile: Profile) -> bool:
+        """Whether a column certainly has numbers, so that its decimal mark counts for the whole file."""
+        name = profile.name
+        if not (profile.are_amounts and self._is_typed_in(name)) or name in self._table.mixed:
+            return False
+        if name in self._declared or name in self._named:
+            return self._named.get(name) != "text"
+        is_plain = profile.verdict == "number" and meaning_of(name) != "code"
+        return is_plain or self._has_local_amounts(profile)
+
     def _mark_of(self, profile: Profile) -> DecimalMark | None:
-        name, table = profile.name, self._table
+        name, marks = profile.name, profile.marks
         if not self._is_typed_in(name):
             return None
-        # The numbers of a sheet do not show what the points in its texts mean.
-        is_shown = profile.shows_point and name not in table.mixed
-        field = self._declared.get(name)
-        is_doubted = profile.signs_of_thousands > 1 if field is None else _has_few_decimals(field)
-        is_unknown = (is_doubted or table.delimiter == ";") and not is_shown
-        return self._options.decimal or ("unknown" if is_unknown else None)
+        if self._options.decimal or not (marks.shown or marks.ambiguous):
+            return self._options.decimal
+        if name in self._table.mixed:  # The numbers of a sheet do not show what the marks in its texts mean.
+            return "unknown" if marks.ambiguous or "," in marks.shown else "."
+        if marks.shown:
+            return next(iter(marks.shown)) if len(marks.shown) == 1 else "unknown"
+        if len(marks.ambiguous) > 1:
+            return "unknown"
+        (separator,), field = marks.ambiguous, self._declared.get(name)
+        other: DecimalMark = "," if separator == "." else "."
+        is_whole = field is not None and field.type == "INT" and marks.has_fraction
+        if self._file_marks == {other} or (is_whole and not self._file_marks):
+            return other
+        implies_point = _has_three_decimals(field) and self._table.delimiter != ";"
+        is_decimal = (self._file_marks or ({"."} if implies_point else set())) == {separator}
+        return separator if is_decimal and not marks.suggests_thousands else "unknown"
 
     def _declared_column(self, name: str, mark: DecimalMark | None) -> Column:
         field, kind = self._declared[name], self._named.get(name)
@@ -215,54 +217,52 @@ class Chooser:
             raise UsageError(f"column {name!r} is given as {kind}, but is declared {field.type}")
         return Column(name, "text", "held", mark, field)
 
-    def _held_column(self, profile: Profile, kind: ColumnType, mark: DecimalMark | None) -> Column:
-        if kind == "text" and profile.verdict in ("number", "long") and meaning_of(profile.name) != "code":
-            self._noticed["held"].append(profile)
-        return Column(profile.name, kind, "held", mark)
-
     def _column_typed_by_file(self, profile: Profile, kind: ColumnType) -> Column:
         """Make a Column with the type `kind` that the file itself declares, as Parquet does.
 
         Falls back to text for times that are in UTC or have no known zone, and integers that may be codes.
         """
-        name = profile.name
-        if kind == "time" and profile.zoneless is not None and self._options.timezone is None:
-            self._noticed["zoneless"].append(profile)
-            kind = "text"
-        elif kind == "time" and profile.zoneless is None:
-            kind = "text"  # Already in UTC, perhaps with nanoseconds.
-        elif kind == "text" and profile.verdict in ("number", "long") and name not in self._keys:
-            self._noticed["file"].append(profile)
-        elif kind == "text" and profile.odd is not None and name not in self._keys:
-            self._noticed["odd"].append(profile)
+        if kind == "time" and (profile.zoneless is None or self._options.timezone is None):
+            kind = "text"  # A time in UTC may have nanoseconds.
+        elif kind == "text" and not self._table.has_schema:
+            if profile.verdict in ("number", "long"):
+                self._doubt(profile, "has numbers that the sheet stores as text")
+            self._doubt_odd_cell(profile)
         elif kind == "integer" and profile.verdict == "doubtful" and not self._is_exact:
-            self._noticed["doubtful"].append(profile)
+            self._doubt(profile, "has more digits than a float, so numbers need a DECIMAL field")
             kind = "text"
-        return Column(name, kind, "file")
+        return Column(profile.name, kind, "file")
 
-    def _inferred(self, profile: Profile) -> Column:
+    def _inferred(self, profile: Profile, mark: DecimalMark | None) -> Column:
         name, verdict = profile.name, profile.verdict
         if self._is_exact and profile.has_values and profile.are_truths:
             return Column(name, "boolean")
         if verdict == "integer":
             return Column(name, "text" if self._is_exact and may_get_zeros(name) else "integer")
-        if name in self._keys:
+        if name in self._keys or (meaning_of(name) == "code" and mark in (",", "unknown")):
             return Column(name, "text")
-        mark, has_points = self._mark_of(profile), profile.has_points and verdict != "text"
-        if self._is_exact and self._options.decimal and (profile.odd is not None or has_points):
-            return Column(name, "number", decimal_mark=mark)
         if verdict == "text":
-            if profile.odd is not None:
-                self._noticed["odd"].append(profile)
-        elif has_points and mark in (",", "unknown"):
-            self._noticed["grouped"].append(profile)
+            self._doubt_odd_cell(profile)
         elif verdict == "doubtful":
-            self._noticed["doubtful"].append(profile)
+            self._doubt(profile, "may have codes or versions, like 3.10, +4930 or 1e5")
         elif verdict == "long" and not self._is_exact:
             raise InputError(
                 f"{self._table.name}: {str(profile.long)[:80]!r} in column {name!r} has more digits than a "
-                f"float; declare the field as DECIMAL (see --declare), or give --text {name}"
+                f"float; declare the field as DECIMAL (see --declare), or give --text {shlex.quote(name)}"
             )
         else:
-            return Column(name, "number")
+            return Column(name, "number", decimal_mark=mark)
         return Column(name, "text")
+
+    def _doubt_odd_cell(self, profile: Profile) -> None:
+        has_codes = profile.has_padded and not profile.has_points and meaning_of(profile.name) != "amount"
+        if profile.odd is not None and not has_codes:
+            cell = profile.odd[:80]
+            hint = "" if any(map(str.isdigit, cell)) else f" (--null {shlex.quote(cell)} makes it empty)"
+            self._doubt(profile, f"resembles numbers, but has the cell {cell!r}{hint}")
+
+    def _doubt(self, profile: Profile, reason: str) -> None:
+        name = profile.name
+        if name not in self._keys and meaning_of(name) != "code":
+            word = shlex.quote(name)
+            self.doubts.append(f"column {name!r} {reason}; give --number {word} or --text {word}")

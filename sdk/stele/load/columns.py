@@ -82,10 +82,12 @@ class Column(NamedTuple):
         try:
             return self._undeclared(cell)
         except ValueError as error:
+            if self.origin == "inferred" and self.type == "number":
+                raise ValueError(f"{error}; for a column of texts, give --text {self.name}") from None
             if self.origin != "held":
                 raise
             raise ValueError(
-                f"{error}. The table holds {_HELD[self.type]} in this field, and comparisons would miss "
+                f"{error}. The table holds {_HELD[self.type]} in this field, and queries fail on "
                 f"values of another type; to mix them, give --text {self.name}"
             ) from None
 

@@ -65,8 +65,7 @@ def read_table(
     del sample[: max(above - skipped, 0)]
     spaced = _is_spaced(sample, delimiter)
     rows = _rows(chain(sample, lines), delimiter, spaced, source, max(above, skipped), options)
-    table = table_of(name, rows, options, refuse, sift, delimiter)
-    return replace(table, notices=[*notices, *table.notices])
+    return replace(table_of(name, rows, options, refuse, sift, delimiter), notices=notices)
 
 
 def _lines(source: Source) -> Iterator[str]:

@@ -1,4 +1,4 @@
-"""Read dates and times in the form of --date-format. Pure."""
+"""Read dates and times in the form of --date-format, or in the one form that fits a column. Pure."""
 
 from __future__ import annotations
 
@@ -6,13 +6,24 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime, timezone, tzinfo
+from itertools import filterfalse
 
-from stele.common.errors import UsageError
+from stele.common.errors import InputError, UsageError
 from stele.load.cells import is_iso_time
 
 _EXAMPLE = datetime(2026, 3, 29, 18, tzinfo=UTC)
 _ZONE_WORDS_MAX = 8
 _words = re.compile("[A-Za-z]+").findall
+_USUAL_DAYS = (
+    *(
+        mark.join(order)
+        for mark in "./-"
+        for order in (("%d", "%m", "%Y"), ("%m", "%d", "%Y"), ("%Y", "%m", "%d"))
+    ),
+    *("%d %b %Y", "%d %B %Y", "%d-%b-%Y", "%b %d, %Y", "%B %d, %Y"),
+)
+_USUAL_FORMS = [day + time for day in _USUAL_DAYS for time in ("", " %H:%M", " %H:%M:%S")]
+"""The forms that need no --date-format. A year of two digits is not among them: it may be the day."""
 
 
 class DateFormat:
@@ -28,7 +39,7 @@ class DateFormat:
         # With %H, strptime ignores PM. The format itself remains for 18:50 PM.
         self._forms = [form.replace("%H", "%I"), form] if "%H" in form and "%p" in form else [form]
         try:
-            found = self._parsed(_EXAMPLE.strftime(form))
+            found = self.parsed(_EXAMPLE.strftime(form))
         except re.error:  # A directive is repeated.
             found = None
         if found is None or found.date() != _EXAMPLE.date():
@@ -38,7 +49,7 @@ class DateFormat:
 
     def iso_text(self, cell: str) -> str:
         """Convert a cell to ISO 8601, if needed. Raises ValueError, worded to follow "the cell "."""
-        found = self._parsed(cell.strip())
+        found = self.parsed(cell.strip())
         if found is not None:
             return found.isoformat() if self._has_time else found.date().isoformat()
         if is_iso_time(cell.strip()):
@@ -49,9 +60,9 @@ class DateFormat:
         raise ValueError(f"does not fit --date-format {self.form!r}{hint}")
 
     def has_form(self, cell: str) -> bool:
-        return self._parsed(cell.strip()) is not None
+        return self.parsed(cell.strip()) is not None
 
-    def _parsed(self, text: str) -> datetime | None:
+    def parsed(self, text: str) -> datetime | None:
         for form in self._forms:
             # strptime drops the zone of %Z, and takes only the zones of this machine.
             for name in _words(text)[-_ZONE_WORDS_MAX:] if "%Z" in form else [""]:
@@ -87,3 +98,39 @@ class DateCells:
                 self.are_found = True
             elif self.misfit is None and not is_iso_time(cell.strip()):
                 self.misfit = cell
+
+
+class DateReadings:
+    """Finds the usual forms that fit all cells of a column that is declared as dates or times."""
+
+    def __init__(self) -> None:
+        self._forms: dict[DateFormat, int] | None = None
+        """The forms that fit so far, each with a hash of the dates that it has given."""
+        self._has_misfit = False
+
+    def add(self, column: Sequence[str], cells: set[str]) -> None:
+        """Try more cells. `cells` are the distinct non-empty ones in `column`."""
+        local = {cell for cell in filterfalse(is_iso_time, cells) if not is_iso_time(cell.strip())}
+        for cell in filter(local.__contains__, dict.fromkeys(column)) if local else ():
+            if self._has_misfit:
+                return
+            forms = self._forms or {DateFormat(each, None): 0 for each in _USUAL_FORMS}
+            fitting = {
+                form: hash((dates, found))
+                for form, dates in forms.items()
+                if (found := form.parsed(cell.strip())) is not None
+            }
+            self._forms, self._has_misfit = fitting or self._forms, not fitting
+
+    def form(self, file: str, column: str) -> DateFormat | None:
+        """The form of the cells; None for ISO 8601. Raises InputError if forms fit that give other dates.
+
+        If a cell fits no form, this is a form of the cells above it, so that the conversion names that cell.
+        """
+        forms = self._forms or {}
+        if len(set(forms.values())) > 1 and not self._has_misfit:
+            flags = " or ".join(f"--date-format '{each.form}'" for each in forms)
+            raise InputError(
+                f"{file}: day and month in column {column!r} may be in either order; give {flags}"
+            )
+        return next(iter(forms), None)

@@ -12,21 +12,19 @@ from decimal import Decimal
 from itertools import islice
 from typing import Literal
 
-from stele.load.amounts import Notation, amount_of
+from stele.load.amounts import Amount, Notation, amount_of
 from stele.load.cells import (
-    DecimalMark,
     Nulls,
-    digits_of,
     has_leading_zero,
-    is_grouped,
-    is_integer,
     is_numeral,
     is_truth,
     is_zoneless,
     json_number,
-    with_point,
+    non_integers,
 )
-from stele.load.dates import DateCells, DateFormat
+from stele.load.dates import DateCells, DateFormat, DateReadings
+from stele.load.marks import Marks
+from stele.rules.declaration import Field
 
 Verdict = Literal["integer", "number", "text", "doubtful", "long"]
 """The type that a column's cells suggest.
@@ -43,6 +41,7 @@ _resembles_number = re.compile(
     r"\s*[(+\-−]?\s?(?:[$€£¥₹]|[A-Z]{3} )?\s?-?[0-9]{1,30}(?:[.,'’\s][0-9]{2,3}){0,10}(?:[.,][0-9]{1,30})?"
     r"\s?(?:[$€£¥₹%)\-]| [A-Z]{2,3})?\s*"
 ).fullmatch
+_has_typeset_groups = re.compile("['’\xa0\u202f]").search
 _words = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])").findall
 _PADDED_WORDS = frozenset({"zip", "zipcode", "postcode", "phone", "code", "sortcode", "sku"})
 _CODE_WORDS = _PADDED_WORDS | {"version", "ver", "release", "revision", "section", "chapter", "clause", "id"}
@@ -70,12 +69,27 @@ def may_get_zeros(name: str) -> bool:
     return not _PADDED_WORDS.isdisjoint(map(str.lower, _words(name)[-1:]))
 
 
+def _is_money(cell: str, amount: Amount) -> bool:
+    """Whether an amount is not also a list, a footnote or a code, as 1,200 and (5) and R1.2 are."""
+    separators = sum(mark in amount.digits for mark in ".,")
+    if separators == 2 or (_has_typeset_groups(amount.digits) and amount.sign != "+"):
+        return True
+    if any(map(str.isalpha, cell)):
+        return bool(separators) and len(cell.split()) > 1
+    return bool(amount.currency or (separators and amount.sign == "-"))
+
+
 class Profile:
     """What the cells of one column have in common."""
 
-    def __init__(self, name: str, dates: DateFormat | None = None, mark: DecimalMark | None = None) -> None:
+    def __init__(self, name: str, dates: DateFormat | None = None, field: Field | None = None) -> None:
+        """`dates` is the form of --date-format. `field` is the column's declaration, if it has one."""
         self.name = name
-        self.dates = None if dates is None else DateCells(dates)
+        self.dates = None if dates is None or field is not None else DateCells(dates)
+        is_time = field is not None and field.type in ("DATE", "TIMESTAMP")
+        self.date_readings = DateReadings() if is_time and dates is None else None
+        self._may_be_numbers = field is None or field.type in ("INT", "FLOAT", "DECIMAL")
+        self.marks = Marks()
         self.notation = Notation()
         self.has_amounts = False
         """Whether any cell is a plain number or an amount of money, such as $1,076.00."""
@@ -86,48 +100,18 @@ class Profile:
         """The first cell found in the column whose number a float cannot represent, if any."""
         self.zoneless: str | None = None
         """An example of a time without a time zone among the column's first cells, or None."""
-        self._mark = mark
-        """The decimal mark of --decimal. Becomes None once a cell is not a number with that mark."""
+        self.are_amounts = True
+        """Whether every cell is a number or an amount, with either decimal mark."""
+        self.shows_money = False
+        """Whether any cell can only be an amount, such as $5 or 1,076.00."""
         self.are_truths = True
         self._is_text = False
         self._are_integers = True
         self._scales: set[int] = set()
         self._has_unusual = False
-        self._has_padded = False
+        self.has_padded = False
         self._has_last_zero = False
         self._has_amount = False
-        self._has_ungrouped = False
-        self._has_grouped = False
-        self._has_grouped_zero = False
-        self._has_commas = False
-        self._has_integers = False
-
-    @property
-    def shows_point(self) -> bool:
-        """Whether a cell such as 12.5 shows that the point is the decimal mark: 1.234 may be 1234."""
-        return self._has_ungrouped and not self._has_commas
-
-    @property
-    def signs_of_thousands(self) -> int:
-        """Count the hints (0 to 2) that "." separates thousands in this column.
-
-        One is a column name that suggests an amount. The other is a mix of cells like 3.000 and like 250.
-        """
-        if not self._has_grouped or self._has_ungrouped:
-            return 0
-        return (meaning_of(self.name) == "amount") + (self._has_grouped_zero and self._has_integers)
-
-    @property
-    def follows_mark(self) -> bool:
-        """Whether the column should be read as numbers with the decimal mark of --decimal.
-
-        Cells like 10.200.100 may be codes. So the cells must contain a comma or a currency, or the column's
-        name must suggest an amount.
-        """
-        if self._mark is None or meaning_of(self.name) == "code" or self.verdict == "integer":
-            return False
-        has_marks = self._has_commas or self.notation.currency or meaning_of(self.name) == "amount"
-        return bool(self.has_values and has_marks)
 
     @property
     def has_points(self) -> bool:
@@ -140,7 +124,7 @@ class Profile:
         if self._are_integers:
             return "integer"
         meaning = meaning_of(self.name)
-        if self._has_padded:
+        if self.has_padded:
             return "doubtful" if self._scales or meaning == "amount" else "text"
         if meaning != "amount" and self._may_be_codes(is_named_so=meaning == "code"):
             return "doubtful"
@@ -161,21 +145,20 @@ class Profile:
         self.are_truths = self.are_truths and all(map(is_truth, cells))
         if self.dates is not None:
             self.dates.add(column, cells)
-        if self._is_text and not self.has_amounts:
+        if self.date_readings is not None:
+            self.date_readings.add(column, cells)
+        if not self._may_be_numbers or (self._is_text and not self.has_amounts):
+            self.are_amounts = False
             return
-        others = [cell for cell in cells if not is_integer(cell)]
+        others = non_integers(cells)
         odd = {cell for cell in others if is_numeral(cell.strip()) is None}
-        self._has_integers = self._has_integers or len(others) < len(cells)
+        self.marks.has_integers |= len(others) < len(cells)
         self._are_integers = self._are_integers and not others
         self.has_amounts = self.has_amounts or len(odd) < len(cells)
         for cell in others:
             if cell not in odd:
                 self._add_numeral(cell.strip())
         amounts = self._add_amounts([cell for cell in dict.fromkeys(column) if cell in odd]) if odd else set()
-        if self._mark is not None and not all(
-            map(self._is_number, cells if self.notation.has_credits else others)
-        ):
-            self._mark = None
         if self._is_text or not odd:
             return
         self._is_text = True
@@ -184,43 +167,29 @@ class Profile:
         if not is_first or unlike * 2 <= len(cells):
             self.odd = next(cell for cell in column if cell in odd)
 
-    def _is_number(self, cell: str) -> bool:
-        try:
-            json_number(digits_of(cell, self._mark, self.notation))
-        except ValueError:
-            return False
-        return has_leading_zero(cell) is None
-
     def _add_amounts(self, cells: Sequence[str]) -> set[str]:
         """Update the profile with the money amounts in `cells`. Returns those with a sign or a currency."""
         amounts = {cell: amount for cell in cells if (amount := amount_of(cell))}
         self.notation = self.notation.including(amounts.values())
-        for digits, _, _ in amounts.values():
-            if "," in digits:
-                self._has_commas = self.has_amounts = True
-            elif is_grouped(digits) or is_numeral(with_point(digits, None)):
-                self.has_amounts = True
-                if "." in digits:
-                    self._add_point(digits)
-                else:
-                    self._has_integers = True
-        return {cell for cell, amount in amounts.items() if amount.sign or amount.currency}
-
-    def _add_point(self, digits: str) -> None:
-        if self._has_ungrouped or is_grouped(digits) is None:
-            self._has_ungrouped = True
-        else:
-            self._has_grouped = True
-            self._has_grouped_zero = self._has_grouped_zero or digits.endswith("0")
+        # R1 is a code rather than one rand.
+        fitting = {
+            cell: each for cell, each in amounts.items() if not cell.isalnum() and self.marks.add(each.digits)
+        }
+        self.has_amounts |= bool(fitting or self.notation.currency)
+        self.are_amounts &= len(fitting) == len(cells)
+        self.shows_money = self.shows_money or any(map(_is_money, fitting, fitting.values()))
+        self.has_padded |= any(has_leading_zero(each.digits) for each in fitting.values())
+        return {cell for cell, amount in fitting.items() if amount.sign or amount.currency}
 
     def _add_numeral(self, cell: str) -> None:
         digits, _, exponent = cell.lower().partition("e")
         whole, point, fraction = digits.partition(".")
         if point:
             self._scales.add(len(fraction))
-            self._add_point(cell)
+            if "." not in self.marks.shown or (len(fraction) == 3 and not self.marks.ambiguous):
+                self.marks.add(cell)
         ends_in_zero = fraction.endswith("0")
-        self._has_padded = self._has_padded or has_leading_zero(cell) is not None
+        self.has_padded = self.has_padded or has_leading_zero(cell) is not None
         self._has_last_zero = self._has_last_zero or (ends_in_zero and len(fraction) > 1)
         self._has_unusual = self._has_unusual or ends_in_zero or not (whole.isdigit() and fraction)
         # No version or code has a sign and a point, a signed exponent, or a part such as the 05 of 3.05.
@@ -241,10 +210,10 @@ def profiles_of(
     names: Sequence[str],
     nulls: Collection[str],
     dates: DateFormat | None = None,
-    marks: Mapping[str, DecimalMark | None] | None = None,
+    declared: Mapping[str, Field] | None = None,
 ) -> list[Profile]:
-    """Profile each column's cells for type inference. `marks` maps columns to a decimal separator to try."""
-    profiles = [Profile(name, dates, (marks or {}).get(name)) for name in names]
+    """Profile each column's cells for type inference. `declared` maps columns to their fields."""
+    profiles = [Profile(name, dates, (declared or {}).get(name)) for name in names]
     reader, empty = iter(rows), Nulls(nulls)
     while portion := list(islice(reader, ROWS_AT_ONCE)):
         for profile, column in zip(profiles, zip(*portion, strict=True), strict=True):

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import count, repeat
 from typing import Any
 
 from stele.common.errors import UsageError
@@ -44,6 +45,15 @@ class KeyRule:
             tuple(names.get(part, part) if place % 2 else part for place, part in enumerate(self.parts)),
             self.declaration,
         )
+
+    def keys_of(self, columns: Mapping[str, Sequence[str]], first: int) -> Iterator[str]:
+        """The keys of the records from number `first` on, if their cells need no conversion. May not end."""
+        parts: list[Iterable[str]] = [
+            (map(str, count(first)) if part == "#" else columns[part]) if place % 2 else repeat(part)
+            for place, part in enumerate(self.parts)
+            if part
+        ]
+        return map("".join, zip(*parts, strict=False))
 
     def key_of(self, document: Mapping[str, Any], number: int) -> str:
         """The key of the document in record `number`. Raises RecordRefused."""

@@ -77,6 +77,11 @@ def names_total(cell: str, above: Collection[str], least: Label) -> bool:
     return label_of(cell, above) >= least and not is_text
 
 
+def may_be_name(cell: str, above: Collection[str]) -> bool:
+    """Whether a label may also be a payee or a product, as "Total" may, but "Grand Total" may not."""
+    return label_of(cell, above) < Label.PLAIN or not any(_split(cell.lower())[::2])
+
+
 def maybe_labelled(rows: Sequence[Sequence[str]]) -> set[int]:
     """The indexes of the rows that may have a label such as "Total". A cheap filter before `label_of`."""
     texts = list(map(str.lower, map("\n".join, rows)))

@@ -1,6 +1,6 @@
 """Options for reading an input file. Error messages call them by their flags in `stele bulk`."""
 
-from __future__ import annotations
+# Annotations are not postponed, because `stele bulk` evaluates them for a subclass in another module.
 
 import sys
 from collections.abc import Mapping
@@ -30,9 +30,9 @@ class LoadOptions:
     encoding: str | None = None
     """Encoding of a file without a byte order mark, such as cp1252; by default UTF-8."""
 
-    refuse_growth: bool = False
-    """Fail if the file grows during the load, as an unfinished copy does. By default, a growing text file is
-    taken for a log, and loaded up to the size that it had at first."""
+    refuse_growth: bool = True
+    """Fail if the file grows during the load, as an unfinished copy does. Turn it off to load a live log up
+    to the size that it had at first."""
 
     key: str | None = None
     """Field of the document that is its key; within an object its path, such as '_id.$oid'."""
@@ -41,7 +41,8 @@ class LoadOptions:
     """Key from several fields, such as "{carrier}-{flight}"; {#} is the number of the record from 1."""
 
     replace: bool = False
-    """Let keys made from the record number, {#}, replace existing documents, such as an earlier file's."""
+    """Let a later record replace an earlier one with the same key, and let keys with the record number, {#},
+    replace another file's documents."""
 
     delimiter: str | None = None
     """Delimiter of CSV cells: a character, or tab. By default detected in the file."""
@@ -52,6 +53,9 @@ class LoadOptions:
 
     sheet: str | None = None
     """Sheet of a workbook that has several."""
+
+    merged: Literal["first", "all"] | None = None
+    """Which rows of a sheet get the value of a cell that is merged over several rows."""
 
     skip_lines: int | None = None
     """Number of lines of a CSV file, or rows of a sheet, above the header. By default detected."""
@@ -70,7 +74,13 @@ class LoadOptions:
     """The first row is the header, even if it looks like a record."""
 
     keep_total: bool = False
-    """Load totals and closing remarks as records, without a warning."""
+    """Load all rows as records, also totals and closing remarks."""
+
+    drop_total: bool = False
+    """Also leave out the rows that only may be totals or balances, instead of refusing the file."""
+
+    absent: tuple[str, ...] = ()
+    """Declared field that the records do not have under any name. May be repeated."""
 
     timezone: str | None = None
     """Zone of times that have none, such as UTC or Europe/Berlin: in fields declared as TIMESTAMP, and in the
@@ -120,6 +130,8 @@ class LoadOptions:
                     raise UsageError(f"{name} must be {' or '.join(choices)}, not {value!r}")
         if self.header and self.no_header:
             raise UsageError("--header and --no-header cannot be combined")
+        if self.keep_total and self.drop_total:
+            raise UsageError("--keep-total and --drop-total cannot be combined")
         for flag, count in (("--skip-lines", self.skip_lines), ("--skip-last-lines", self.skip_last_lines)):
             if count is not None and not 0 <= count <= sys.maxsize:
                 raise UsageError(f"{flag} takes a number of lines, not {count}")

@@ -47,13 +47,12 @@ def read_parquet(file: BinaryIO, name: str, options: LoadOptions) -> Table:
     if len(names) != len(schema):
         raise UsageError(f"--columns names {plural(len(names), 'column')}, and {name} has {len(schema)}")
     columns = [_Column(each, field.type, options) for each, field in zip(names, schema, strict=True)]
-    binary = [each.name for each in columns if each.has_bytes]
-    notices = [f"loaded in base64, because JSON has no bytes: {listed(binary)}"] if binary else []
     for each, field in zip(names, schema, strict=True):
-        if unknown := sorted(set(_extensions(field)) - _EXTENSIONS):
-            notices.append(
-                f"column {each!r} is loaded as the values that the file stores for the type "
-                f"{listed(unknown)}, which may mean something else; convert it to a plain type first"
+        unknown = sorted(set(_extensions(field)) - _EXTENSIONS)
+        if unknown and each not in options.column_types():
+            raise InputError(
+                f"{name}: column {each!r} has the type {listed(unknown)}, whose stored values may mean "
+                "something else; convert it to a plain type, or load those values with --text or --number"
             )
     return Table(
         name=name,
@@ -61,7 +60,7 @@ def read_parquet(file: BinaryIO, name: str, options: LoadOptions) -> Table:
         rows=_rows(parquet, columns, name),
         types={each.name: each.type for each in columns},
         fields={each.name: each.field for each in columns if each.field is not None},
-        notices=notices,
+        has_schema=True,
     )
 
 
@@ -96,7 +95,7 @@ class _Column:
     """
 
     def __init__(self, name: str, kind: Any, options: LoadOptions) -> None:
-        self.name, self.has_bytes, self._nulls = name, False, options.null
+        self.name, self._nulls = name, options.null
         self._cast, self._convert = self._reader(kind)
         self.type, self.field = _type_of(kind.value_type if pa.types.is_dictionary(kind) else kind)
 
@@ -131,7 +130,6 @@ class _Column:
         if types.is_date(kind) or types.is_time(kind):
             return pa.string(), str
         if "binary" in str(kind):
-            self.has_bytes = True
             return kind, lambda value: b64encode(value).decode()
         return kind, lambda value: value
 

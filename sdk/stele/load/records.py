@@ -7,6 +7,7 @@ import os
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from itertools import islice
 from typing import Any, ClassVar
 
@@ -19,34 +20,31 @@ from stele.client.bulk.target import BulkTarget
 from stele.client.limits import BULK_REFUSALS_KEPT_MAX
 from stele.common.errors import InputError, UsageError
 from stele.common.observer import Warn, log_warning
-from stele.common.user_files import FileGrown, check_unchanged, status_of
+from stele.common.user_files import FileGrown, check_unchanged
 from stele.format.canonical import parse_object
 from stele.format.errors import CanonicalError
 from stele.format.wording import plural
 from stele.load.cells import exact_json
-from stele.load.column_types import held_types
 from stele.load.columns import stored_document
-from stele.load.field_names import warn_of_unmatched
+from stele.load.field_names import check_matched
 from stele.load.inference import ROWS_AT_ONCE
+from stele.load.json_keys import keys_in
 from stele.load.json_values import json_values
+from stele.load.key_hashes import KeyHashes
 from stele.load.keys import KeyRule, RecordRefused, key_rule
 from stele.load.options import DEFAULTS, LoadOptions, format_of
 from stele.load.proposal import Proposal
-from stele.load.replacing import without_replacements
+from stele.load.replacing import check_replacements
 from stele.load.sources import STANDARD_INPUT, Source, opened, seekable
 from stele.load.table_records import TableRecords, violation
-from stele.load.tables import EMPTY_ROW, listed
-from stele.rules.declaration import FIELDS_MAX, Declaration, folded
+from stele.load.tables import EMPTY_ROW
+from stele.rules.declaration import FIELDS_MAX, Declaration
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated, DeclarationInvalid
-
-KEYS_WATCHED_MAX = 1_000_000
-"""Keys remembered to detect records that replace each other."""
+from stele.rules.keys import document_key
 
 ENCODING_CURE = "name the file's encoding with --encoding, such as cp1252 or utf-16"
 _NO_TARGET = BulkTarget("")
-_TYPED_RECORDS = 200
-"""How many JSON records have their types compared with the types in the table."""
 
 
 class LastRecordCut(InputError):
@@ -56,7 +54,7 @@ class LastRecordCut(InputError):
         super().__init__(
             f"{name} has grown after its last line was read without a line end, so that record may be "
             "incomplete. Correct its document, and load the header and the later lines as a file of their "
-            "own. For a file whose rows are written in pieces, always give --skip-last-lines 1"
+            "own. Load a file only when it is complete"
         )
 
 
@@ -85,8 +83,8 @@ class Records:
 
     A refused record is replaced by a line that the server refuses, and an empty one by an empty line, so that
     every record keeps its line number when the load is repeated. Reading raises InputError and UsageError.
-    A file that does not fit the table is refused before its first line. A growing text file is read up to the
-    size that it had when it was opened, unless the options have `refuse_growth`.
+    A file that does not fit the table, or has two readings, is refused before its first line. Therefore a
+    pipe is first copied to a temporary file.
     """
 
     _used_stdin: ClassVar[object] = None
@@ -94,7 +92,7 @@ class Records:
     def __init__(
         self, path: str | os.PathLike[str], options: LoadOptions = DEFAULTS, *, warn: Warn = log_warning
     ) -> None:
-        """`path` may be "-" for standard input. `warn` gets notices of surprising types and repeated keys."""
+        """`path` may be "-" for standard input. `warn` is told of titles and totals that are left out."""
         self._path, self._options, self._warn = os.fspath(path), options, warn
         self._rule: KeyRule | None = None
         self._target, self._zone = _NO_TARGET, options.zone()
@@ -109,14 +107,13 @@ class Records:
         """How many rows the last complete reading left out as totals or closing remarks."""
         self.added_bytes = 0
         """How many bytes the file gained during the last complete reading, which has left them out."""
-        self._keys: set[int] | None = set()
 
     def __iter__(self) -> Iterator[Line]:
         if self._path == STANDARD_INPUT:
             if Records._used_stdin is sys.stdin:
-                self._warn(
-                    "standard input was read before, so this load gets only the rest: to finish a failed "
-                    "load, run the program again with the whole input and the same idempotency key"
+                raise InputError(
+                    "standard input was read before: to finish a failed load, run the program again with "
+                    "the whole input and the same idempotency key"
                 )
             Records._used_stdin = sys.stdin
         with self.open() as source:
@@ -149,7 +146,8 @@ class Records:
                 raise UsageError(
                     f"--skip-last-lines is for CSV files and workbooks, and {source.name} is neither"
                 )
-            yield source if source.container is None else stack.enter_context(seekable(source))
+            is_ready = source.rewindable and source.container is None
+            yield source if is_ready else stack.enter_context(seekable(source))
             self._check_ending(source)
 
     def lines(self, source: Source) -> Iterator[Line]:
@@ -157,24 +155,24 @@ class Records:
         self._rule = key_rule(self._options.key, self._options.key_template, self._target.declaration)
         if self._options.key is None and not self._is_table(source) and self._has_envelopes(source):
             self._rule = key_rule(None, self._options.key_template)
-        self.reasons, self._keys = {}, set()
-        lines = self._table_lines(source) if self._is_table(source) else self._json_lines(source)
-        if (
-            self._rule is not None
-            and self._rule.is_numbered
-            and self._target.keys
-            and not self._options.replace
-        ):
-            return without_replacements(lines, self._target, source.name)
-        return lines
+        if self._is_table(source):
+            records = TableRecords(source, self._options, self._target, self._rule, self._warn)
+            self._rule, hashes, lines = records.rule, records.check(), partial(self._table_lines, records)
+        else:
+            hashes, lines = self._check_json(source), partial(self._json_lines, source)
+        self._check_last_line(source)
+        if not self._options.replace:
+            is_numbered = self._rule is not None and self._rule.is_numbered
+            check_replacements(source.name, lines(), hashes, self._target, is_numbered=is_numbered)
+        self.reasons = {}
+        yield from lines()
 
     def propose(self) -> Declaration:
         """A declaration for a new table, into which the file loads with the same options.
 
         Reads the whole file. Raises InputError and UsageError.
         """
-        with self.open() as first, ExitStack() as stack:
-            source = first if first.rewindable else stack.enter_context(seekable(first))
+        with self.open() as source:
             declaration = self._proposed(source)
             if not declaration.fields:
                 raise InputError(f"{source.name} has no field that can be declared")
@@ -196,8 +194,17 @@ class Records:
             for each in report.refusals
         ]
 
+    def _check_last_line(self, source: Source) -> None:
+        """Raise InputError if a live log in CSV ends with what may be half a row."""
+        if source.may_grow and source.ending.lacks_line_end and not self._options.skip_last_lines:
+            raise InputError(
+                f"the last line of {source.name} has no line end, and may be half a record; give "
+                "--skip-last-lines 1 while a program writes to the file, and omit --no-refuse-growth "
+                "afterwards"
+            )
+
     def _check_ending(self, source: Source) -> None:
-        """Warn of a file that has grown. Raises InputError for other changes, or if a record may be cut."""
+        """Report permitted growth. Raises InputError for other changes, or if a record may be cut."""
         may_be_cut = source.ending.lacks_line_end and not self._options.skip_last_lines
         self.added_bytes = 0
         try:
@@ -212,11 +219,6 @@ class Records:
                 f"{source.name} has grown by {plural(grown.added_bytes, 'byte')} while it was read: these "
                 "are left out, and so is a record that ends in them"
             )
-        if may_be_cut and status_of(source.raw) is not None:
-            log_warning(
-                f"the last line of {source.name} has no line end, and counts as a whole record. If a program "
-                "still writes to the file, check that record"
-            )
 
     def _is_table(self, source: Source) -> bool:
         return source.container is not None or format_of(source.name, self._options.format)[0] == "csv"
@@ -227,6 +229,7 @@ class Records:
         if not self._is_table(source):
             return proposal.declaration(self._json_documents(source), (), {}, self._warn)
         records = TableRecords(source, options, _NO_TARGET, self._rule, self._warn, is_exact=True)
+        records.check()
         by_file = {column.name for column in records.columns if column.origin == "file"}
         given = {name: field for name, field in records.table.fields.items() if name in by_file}
         documents = (each for each in records if isinstance(each, dict))
@@ -243,7 +246,7 @@ class Records:
 
     def _has_envelopes(self, source: Source) -> bool:
         """Whether a JSON file for a table with a primary key begins with {"key", "data", …}."""
-        if self._rule is None or self._rule.declaration is None or not source.rewindable:
+        if self._rule is None or self._rule.declaration is None:
             return False
         text = next((text for _, text in _whole_values(source) if text), b"")
         with suppress(ValueError):  # The load reports it.
@@ -284,47 +287,39 @@ class Records:
             raise ValueError(violation(error)) from None
         return stored
 
-    def _check_json(self, source: Source) -> None:
-        """Read all of a file once, to detect errors before anything is loaded."""
-        declaration, first = self._target.declaration, []
+    def _check_json(self, source: Source) -> KeyHashes:
+        """Read all of a file once, to detect errors before anything is loaded. Returns its keys' hashes."""
+        hashes, declaration = KeyHashes(), self._target.declaration
+        if declaration is None:
+            hashes.add(keys_in(_whole_values(source), self._rule))
+        else:
+            hashes.add(self._declared_keys(source, declaration))
+        return hashes
+
+    def _declared_keys(self, source: Source, declaration: Declaration) -> Iterator[str]:
+        """Yield the keys of a JSON file. Raises InputError unless the file fits the declaration."""
         names: dict[str, Any] = {}
         for number, (line, text) in enumerate(_whole_values(source), start=1):
-            if number <= _TYPED_RECORDS and self._target.documents:
-                first.append(text)
             try:
-                stored = None if declaration is None else self._stored(text, declaration)
+                stored = self._stored(text, declaration)
                 if len(names) < FIELDS_MAX:
                     names |= stored or {}
                 if stored is not None and self._rule is not None:
-                    self._rule.key_of(stored, number)
+                    yield self._rule.key_of(stored, number)
+                elif stored is not None and (key := document_key(declaration, stored)) is not None:
+                    yield key
+                else:
+                    yield from keys_in([(line, text)], None)
             except ValueError as error:
                 subject = "" if isinstance(error, RecordRefused) else "the record "
                 raise InputError(f"{source.name}: line {line}: {subject}{error}") from None
-        warn_of_unmatched(source.name, names, declaration, self._warn)
-        self._compare_types(first)
-
-    def _compare_types(self, texts: list[bytes]) -> None:
-        """Warn if the records' JSON types differ from the types in the table. Nothing is converted."""
-        documents = []
-        for text in texts:
-            with suppress(ValueError):  # The load reports it.
-                documents.append(self._document_in(text, self._target) or {})
-        held = held_types(self._target.documents or ())
-        for field in self._target.declaration.fields if self._target.declaration else ():
-            held.pop(folded(field.name), None)
-        if other := [name for name, kinds in held_types(documents).items() if kinds - held.get(name, kinds)]:
-            self._warn(
-                f"the table holds other types than this file in {listed(other)}, and comparisons find only "
-                "one type; a declared table converts or refuses such values"
-            )
+        check_matched(source.name, names, names, declaration, self._options.absent)
 
     def _json_lines(self, source: Source) -> Iterator[Line]:
         """Convert the values of a JSON file, in any layout, to bulk load lines.
 
         If a rule derives the keys, each value is a document. Otherwise it is {"key": …, "data": …, …}.
         """
-        if source.rewindable:
-            self._check_json(source)
         declaration = self._target.declaration
         for number, (_, text) in enumerate(_whole_values(source), start=1):
             if self._rule is None or not text:
@@ -348,11 +343,8 @@ class Records:
         except RecursionError:
             return self._refused(number, "is nested too deeply")
 
-    def _table_lines(self, source: Source) -> Iterator[Line]:
+    def _table_lines(self, records: TableRecords) -> Iterator[Line]:
         """Yield a bulk load line for each row. If no rule derives the keys, the server generates them."""
-        records = TableRecords(source, self._options, self._target, self._rule, self._warn)
-        self._rule = records.rule
-        records.check()
         self.inferred = tuple(
             f"{each.name}={each.type}" for each in records.columns if each.origin == "inferred"
         )
@@ -370,24 +362,9 @@ class Records:
             key = self._rule.key_of(document, number)
         except RecordRefused as error:
             return self._refused(number, str(error))
-        self._watch(key, number)
         return BulkLine(key=key, data=data)
 
     def _refused(self, number: int, reason: str) -> bytes:
         if len(self.reasons) < BULK_REFUSALS_KEPT_MAX:
             self.reasons[number] = reason
         return b"null"
-
-    def _watch(self, key: str, number: int) -> None:
-        """Report the first key that an earlier record had too, as when --key names the wrong field."""
-        if self._keys is None:
-            return
-        if hash(key) in self._keys:
-            self._warn(
-                f"record {number} replaces an earlier one, because both have the key {key[:80]!r}; the "
-                "history keeps both, and a write-once table only the first. For two documents, choose "
-                "another --key, or --key-template"
-            )
-            self._keys = None
-        elif len(self._keys) < KEYS_WATCHED_MAX:
-            self._keys.add(hash(key))

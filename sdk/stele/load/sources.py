@@ -26,7 +26,10 @@ DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """Maximum input read into memory at once. The server's limits are lower."""
 
 SPOOLED_SIZE_BYTES_MAX = 16 * 1024**3
-"""The largest workbook or Parquet file from a pipe or gzip. It is copied to a temporary file."""
+"""The largest input of a load from a pipe, and the largest gzipped workbook or Parquet file.
+
+Such input is copied to a temporary file.
+"""
 
 Container = Literal["xlsx", "parquet"]
 
@@ -74,7 +77,7 @@ class Source:
     @property
     def may_grow(self) -> bool:
         """Whether the start of a growing file may be read without its end."""
-        return may_grow(self.raw, self.encoding)
+        return may_grow(self.raw)
 
     @property
     def rewindable(self) -> bool:
@@ -101,7 +104,7 @@ def opened(
     *,
     cure: str = "save it as UTF-8",
     identities: Identities | None = None,
-    refuse_growth: bool = False,
+    refuse_growth: bool = True,
 ) -> Iterator[Source]:
     """Open a file, or standard input for "-"; decompress gzip. Only callers with `identities` can decrypt.
 
@@ -181,7 +184,13 @@ def seekable(source: Source) -> Iterator[Source]:
                 raise InputError(
                     f"{source.name} is larger than {SPOOLED_SIZE_BYTES_MAX} bytes; give a plain file"
                 )
-            copy.write(piece)
+            try:
+                copy.write(piece)
+            except OSError as error:
+                raise InputError(
+                    f"cannot copy {source.name} to {tempfile.gettempdir()}: {error.strerror}; give a plain "
+                    "file, or set TMPDIR"
+                ) from error
         size_bytes = copy.tell()
         copy.seek(0)
         reader = cast("io.BufferedReader", copy)

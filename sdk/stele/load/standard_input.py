@@ -45,7 +45,7 @@ class _Interruptible(io.RawIOBase):
 
 
 @contextmanager
-def standard_input(*, refuse_growth: bool = False) -> Iterator[BinaryIO]:
+def standard_input(*, refuse_growth: bool = True) -> Iterator[BinaryIO]:
     """Yield binary standard input, wrapping a pipe so that Ctrl-C always interrupts a read.
 
     The wrapper is not used on Windows or outside the main thread. `refuse_growth` is for a redirected file.

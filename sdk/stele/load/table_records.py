@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from itertools import chain, islice
+from itertools import chain, compress, islice
 from typing import Any
 
 from stele.client.bulk.target import BulkTarget
@@ -16,20 +16,18 @@ from stele.load.amounts import Notation
 from stele.load.column_types import Chooser
 from stele.load.columns import Column, Refuse, documents
 from stele.load.csv_file import read_table
-from stele.load.field_names import field_names, warn_of_unmatched
-from stele.load.inference import Profile, profiles_of
+from stele.load.field_names import check_matched, field_names
+from stele.load.inference import ROWS_AT_ONCE, Profile, profiles_of
+from stele.load.key_hashes import KeyHashes
 from stele.load.keys import KeyRule, RecordRefused
 from stele.load.options import LoadOptions, dates_of
 from stele.load.sources import Source
 from stele.load.tables import EMPTY_ROW, Table, listed
 from stele.load.titles import expected_names
 from stele.load.totals import Totals
-from stele.rules.declaration import folded
+from stele.rules.declaration import Declaration
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
-
-SAMPLE_ROWS_MAX = 10_000
-"""Size of the sample that determines column types if the input cannot be read twice."""
 
 Reader = Callable[[Refuse], Table]
 """Reads a table from its beginning."""
@@ -48,16 +46,21 @@ def _reader_of(source: Source, options: LoadOptions, known: Collection[str], tot
         if source.container == "parquet":
             from stele.load.parquet_file import read_parquet
 
-            return lambda _: _watched(read_parquet(source.unpacked, source.name, options), totals)
+            return lambda refuse: _sifted(read_parquet(source.unpacked, source.name, options), totals, refuse)
     except ImportError as error:
         advice = install_advice(str(source.container))
         raise InputError(f"{source.name} needs a library that is missing ({error}): {advice}") from error
     return partial(read_table, source, options, known, totals.sifted)
 
 
-def _watched(table: Table, totals: Totals) -> Table:
-    rows = totals.sifted(enumerate(table.rows, start=1), table.names, None)
-    return replace(table, rows=(row for _, row in rows))
+def _sifted(table: Table, totals: Totals, refuse: Refuse) -> Table:
+    def rows() -> Iterator[list[str]]:
+        for number, row in totals.sifted(enumerate(table.rows, start=1), table.names, None):
+            if not row:
+                refuse(number, EMPTY_ROW)
+            yield row or [""] * len(table.names)
+
+    return replace(table, rows=rows())
 
 
 def violation(error: ConstraintViolated) -> str:
@@ -65,7 +68,10 @@ def violation(error: ConstraintViolated) -> str:
 
 
 class TableRecords:
-    """Chooses the types of a table's columns, and converts its rows. Raises InputError and UsageError."""
+    """Chooses the types of a table's columns, and converts its rows. Raises InputError and UsageError.
+
+    The source must be rewindable. The constructor reads all of it, and refuses it if anything is in doubt.
+    """
 
     def __init__(
         self,
@@ -81,39 +87,38 @@ class TableRecords:
         keys = () if rule is None else rule.fields
         known = expected_names(options, declaration, keys)
         self.totals = Totals(options, keys, may_leave_out=source.container != "parquet")
-        self._read, self._options, self._warn = (
-            _reader_of(source, options, known, self.totals),
-            options,
-            warn,
-        )
-        self._declared = {folded(each.name) for each in declaration.fields} if declaration else set()
+        self._read, self._options = _reader_of(source, options, known, self.totals), options
         self._rules = None if declaration is None else rules_of(declaration)
-        self._skipped: dict[int, str] = {}
-        self._sample: list[list[str]] | None = None
-        """The first rows of a pipe that is longer than the sample; otherwise None."""
-        self.table = self._read(_ignore if source.rewindable else self._skipped.setdefault)
-        for notice in self.table.notices:
-            warn(notice)
-        profiles = self._survey() if source.rewindable else self._survey_pipe()
-        fields = field_names(source.name, self.table.names, declaration, warn)
-        warn_of_unmatched(source.name, list(fields.values()), declaration, warn)
+        self.table = self._read(_ignore)
+        self._fields = fields = field_names(source.name, self.table.names, declaration)
         self.rule = rule and rule.renamed(fields)
         keys = () if self.rule is None else self.rule.fields
-        self.columns = Chooser(self.table, fields, options, target, keys, is_exact).columns(profiles, warn)
+        self._cell_keys = KeyHashes()
+        profiles = self._survey(declaration)
+        filled = [fields[each.name] for each in profiles if each.has_values]
+        check_matched(source.name, fields.values(), filled, declaration, options.absent)
+        chooser = Chooser(self.table, fields, options, target, keys, is_exact)
+        self.columns = chooser.columns(profiles)
         self._check_key(keys)
-        self._checked = {
-            column.name
-            for column, each in zip(self.columns, profiles, strict=True)
-            if _may_not_fit(column, each)
+        # A proposal stores nothing, and shows the chosen type for review.
+        if chooser.doubts and not is_exact:
+            raise InputError(f"{source.name}: {'. Also, '.join(chooser.doubts)}")
+        for notice in (*self.table.notices, *self.totals.notices(source.name)):
+            warn(notice)
+        for doubt in chooser.doubts:
+            warn(f"proposed as STRING: {doubt}")
+        pairs = list(zip(self.columns, profiles, strict=True))
+        self._checked = {column.name for column, each in pairs if _may_not_fit(column, each)}
+        self._are_cells_keys = {column.name for column, each in pairs if _is_verbatim(column, each)} >= {
+            *keys
         }
 
-    def check(self) -> None:
-        """Raise InputError if a row does not fit the table. For a pipe, only the sample is checked."""
-        if self._rules is None and not self._checked:
-            return
-        skipped = dict(self._skipped)
-        table = self._read(skipped.setdefault) if self._sample is None else self.table
-        rows = table.rows if self._sample is None else iter(self._sample)
+    def check(self) -> KeyHashes:
+        """Raise InputError if a row does not fit the table. Returns the hashes of the records' keys."""
+        if self._rules is None and not self._checked and self._are_cells_keys:
+            return self._cell_keys
+        skipped: dict[int, str] = {}
+        table, hashes = self._read(skipped.setdefault), KeyHashes()
 
         def fail(number: int, reason: str) -> None:
             raise InputError(f"{table.name}: {table.place(number)}: {reason}")
@@ -123,26 +128,25 @@ class TableRecords:
                 fail(number, reason)
             skipped.setdefault(number, reason)
 
-        records = self._records(rows, skipped, refuse)
-        for number, record in enumerate(records, start=1):
-            if self._rules is None or record == EMPTY_ROW:
-                continue
-            if isinstance(record, str):
-                fail(number, f"the record {record}")
-            elif self.rule is not None:
-                try:
-                    self.rule.key_of(record, number)
-                except RecordRefused as error:
-                    fail(number, str(error))
-        if self._sample is None:
-            self._rules = None  # All rows obey them.
+        def keys() -> Iterator[str]:
+            for number, record in enumerate(self._records(table.rows, skipped, refuse), start=1):
+                if isinstance(record, str):
+                    if self._rules is not None and record != EMPTY_ROW:
+                        fail(number, f"the record {record}")
+                elif self.rule is not None:
+                    try:
+                        yield self.rule.key_of(record, number)
+                    except RecordRefused as error:
+                        if self._rules is not None:
+                            fail(number, str(error))
+
+        hashes.add(keys())
+        self._rules = None  # All rows obey them.
+        return hashes
 
     def __iter__(self) -> Iterator[Record]:
-        skipped = self._skipped
-        if self._sample is None:
-            rows = self._read(skipped.setdefault).rows
-        else:
-            rows = self._rest_of_pipe(self._sample)
+        skipped: dict[int, str] = {}
+        rows = self._read(skipped.setdefault).rows
         return self._records(rows, skipped, lambda number, reason, _: skipped.setdefault(number, reason))
 
     def _records(
@@ -158,35 +162,26 @@ class TableRecords:
                     reason = violation(error)
             yield document if reason is None else reason
 
-    def _profiles(self, rows: Iterator[list[str]]) -> list[Profile]:
-        names, options = self.table.names, self._options
-        marks = {name: options.decimal for name in names if folded(name) not in self._declared}
-        return profiles_of(rows, names, options.null, dates_of(options), marks)
-
-    def _survey_pipe(self) -> list[Profile]:
-        """Profile the columns from a pipe's first rows. If that is all the input, check it like a file."""
-        table, sample = self.table, list(islice(self.table.rows, SAMPLE_ROWS_MAX))
-        if len(sample) == SAMPLE_ROWS_MAX:
-            self._sample = sample
-            return self._profiles(iter(sample))
-        self._read = lambda _: replace(table, rows=iter(sample))
-        self.table = self._read(_ignore)
-        return self._survey()
-
-    def _survey(self) -> list[Profile]:
+    def _survey(self, declaration: Declaration | None) -> list[Profile]:
         """Profile each column over the whole file, finding errors and total rows before the load starts."""
-        profiles = self._profiles(self.table.rows)
-        self._warn_of_totals()
+        rows, names, options = self.table.rows, self.table.names, self._options
+        by_name = {each.name: each for each in declaration.fields} if declaration else {}
+        declared = {name: by_name[field] for name, field in self._fields.items() if field in by_name}
+        if declaration is None and self.rule is not None and {*self.rule.fields} <= {*names}:
+            rows = chain.from_iterable(self._noting_keys(rows, self.rule))
+        profiles = profiles_of(rows, names, options.null, dates_of(options), declared)
+        self.totals.check(self.table.name)
         self.table = self._read(_ignore)  # Totals do not count for the types of a sheet.
         return profiles
 
-    def _rest_of_pipe(self, sample: list[list[str]]) -> Iterator[list[str]]:
-        yield from chain(sample, self.table.rows)
-        self._warn_of_totals()
-
-    def _warn_of_totals(self) -> None:
-        for notice in self.totals.notices(self.table.name):
-            self._warn(notice)
+    def _noting_keys(self, rows: Iterator[list[str]], rule: KeyRule) -> Iterator[list[list[str]]]:
+        """Yield the rows in portions, and hash their keys. This saves most files a trial conversion."""
+        places, first = {name: self.table.names.index(name) for name in rule.fields}, 1
+        while portion := list(islice(rows, ROWS_AT_ONCE)):
+            columns = {name: [row[place] for row in portion] for name, place in places.items()}
+            self._cell_keys.add(compress(rule.keys_of(columns, first), map(any, portion)))
+            first += len(portion)
+            yield portion
 
     def _check_key(self, keys: Sequence[str]) -> None:
         """Raises UsageError if no record can have a valid key."""
@@ -207,12 +202,18 @@ def _ignore(number: int, reason: str) -> None:
     pass
 
 
+def _is_verbatim(column: Column, profile: Profile) -> bool:
+    """Whether a column's cells are the keys that their values give."""
+    return column.date_format is None and (column.is_text or profile.verdict == "integer")
+
+
 def _may_not_fit(column: Column, profile: Profile) -> bool:
     """Whether a column needs a trial conversion to show that its cells fit its type or notation."""
     if column.is_text:
         return False
-    if column.origin not in ("file", "held"):
-        return column.notation != Notation()
+    if column.origin == "named" or (column.origin == "inferred" and column.type == "integer"):
+        return column.notation != Notation() or column.decimal_mark == "unknown"
     if column.type not in ("integer", "number"):
         return True
-    return not (profile.verdict == "integer" or (profile.verdict == "number" and column.decimal_mark is None))
+    has_point = column.decimal_mark in (None, ".")
+    return not (profile.verdict == "integer" or (profile.verdict == "number" and has_point))

@@ -51,7 +51,10 @@ class Table:
     """The spreadsheet columns in which some amounts are stored as text, and other cells are not text."""
     fields: Mapping[str, Field] = field(default_factory=dict)
     """The declarations that the file's schema implies."""
+    has_schema: bool = False
+    """Whether `types` come from a schema, and not from cells that a person may have typed in as text."""
     notices: Sequence[str] = ()
+    """What was left out above the header."""
     lines: Sequence[int] = ()
 
     def place(self, number: int) -> str:
@@ -79,15 +82,13 @@ def table_of(
     ahead = list(islice(rows, _HEADER_SAMPLE_ROWS))
     rows, sample = chain(ahead, rows), [cells for _, cells in ahead if cells]
     header = [cell.replace(EMPTY_TEXT, "").strip() for cell in first[1]]
-    notices = []
     if options.no_header:
         rows, header = chain([first], rows), [""] * len(header)
     elif not options.header:
-        notices += _doubts_of_header(name, first[0], header, sample, options)
+        _check_header(name, first[0], header, sample, options)
     names, unnamed = names_of(header, options, name)
     if unnamed and not options.no_header:
         _check_unnamed(header, sample, name)
-        notices.append(f"without a name in the header: {listed(unnamed)}; --columns names all columns")
     lines = [0] * PLACES_KEPT
     width = len(names)
     needed = width
@@ -120,7 +121,6 @@ def table_of(
         names=names,
         rows=even(rows, [] if options.no_header else header),
         delimiter=delimiter,
-        notices=notices,
         lines=lines,
     )
 
@@ -190,28 +190,22 @@ def given_names(options: LoadOptions) -> list[str]:
     return next(csv.reader([options.columns or ""], skipinitialspace=True), [])
 
 
-def _doubts_of_header(
+def _check_header(
     name: str, line: int, header: list[str], sample: Sequence[list[str]], options: LoadOptions
-) -> list[str]:
-    """Return a warning if the row taken as the header may really be data.
-
-    Raises InputError if the row has numbers or dates and --columns would discard it.
-    """
+) -> None:
+    """Raise InputError if the row that is taken for the header may be a record."""
     given = given_names(options)
     if {each.casefold() for each in given} & {each.casefold() for each in header}:
-        return []
-    advice = (
-        f"{name}: line {line} ({listed(header[:5])}) is taken for the header, but may be a record; give "
-        "--no-header for a file without a header, --skip-lines if it is further down, or --header if it "
-        "is one"
-    )
+        return
     values = [place for place, cell in enumerate(header) if is_value(cell)]
-    if values and given:
-        raise InputError(advice)
     below = {place for row in sample[:10] for place, cell in enumerate(row) if is_value(cell)}
-    if any(header[place : place + 1] not in ([], [""]) for place in below.difference(values)):
-        return []  # A word above numbers is a name.
-    return [advice] if given or values else []
+    # A word above numbers is a name.
+    has_name = any(header[place : place + 1] not in ([], [""]) for place in below.difference(values))
+    if (values and given) or ((values or given) and not has_name):
+        raise InputError(
+            f"{name}: line {line} ({listed(header[:5])}) may be the header or a record; give --no-header for "
+            "a file without a header, --skip-lines if it is further down, or --header if it is one"
+        )
 
 
 def names_of(header: list[str], options: LoadOptions, name: str) -> tuple[list[str], list[str]]:

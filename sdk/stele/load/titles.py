@@ -42,10 +42,7 @@ def skipped_lines(
             f"{name}: line {line} ({listed(header[:5])}) looks like the header, but there are records above "
             f"it; give --skip-lines {line - 1} to leave them out, or --header if the first line is the header"
         )
-    return line - 1, [
-        f"{name}: line {line} ({listed(header[:5])}) is the header, and the lines above it are left out; "
-        f"--skip-lines {line - 1} says so"
-    ]
+    return line - 1, [f"{name}: left out the lines above the header, which is line {line}"]
 
 
 def header_place(rows: Sequence[Row], options: LoadOptions, known: Collection[str]) -> int:

@@ -1,46 +1,57 @@
-"""Leave total rows out of an input table, and warn of rows that may be totals. Pure.
+"""Leave total rows out of an input table, and refuse a table with rows that may be totals. Pure.
 
-A row with a value of its own, such as a key, a date or a text, is a record, and Stele never leaves it out.
-Stele leaves a row out as a total only if it passes both of these tests:
+A row with a value of its own, such as a key, a date or a text, is never left out by default. Stele leaves a
+row out as a total only if it passes all of these tests:
 
 - One of its numbers is the exact sum of the rows above, since the start of the table or since an earlier
   subtotal.
 - Each cell besides its numbers is empty, is a label such as `Total`, or is the same as in all those rows.
+- It cannot be a record: it lacks a date or an id, its label cannot be a name, as `Grand Total` cannot, or
+  the file has other totals that pass these tests. `Total,60` below `Shell,40` and `Esso,20` may be a payee.
 
 For example, after the rows `2026-01-01,Rent,5.10` and `2026-01-02,Rent,6.25`:
 
 - `Total,,11.35`, `,Rent Total,11.35` and `,,11.35` are left out.
-- `2026-01-31,Total,11.35` and `,Bank,11.35` have their own date or text, and are loaded with a warning.
-- `,Total,11.30` is not the exact sum, and is loaded with a warning.
-- `2026-01-03,Total Wash,40.00` is loaded without a warning.
+- `2026-01-31,Total,11.35` and `,Bank,11.35` have their own date or text, and refuse the file.
+- `,Total,11.30` is not the exact sum, and refuses the file.
+- `2026-01-03,Total Wash,40.00` is a record.
 
 These special cases apply:
 
 - A row that repeats the amount of a single row above is a total only if the file has other subtotals.
-- A row without a label is a total only if it lacks a date, an id or a text that the rows above have. Stele
-  still loads the row if its sum may be a coincidence, such as a multiple of equal instalments.
+- A row without a label is a total only if it lacks a date, an id or a text that the rows above have. The
+  row is in doubt if its sum may be a coincidence, such as a multiple of equal instalments.
 - Stele never sums the columns of a key, whether they come from `--key`, `--key-template` or the primary
   key. Nor does it sum columns with names such as `id` or `year`.
 - A total may also have a number that is not a sum, such as an average. In two cases, Stele takes that
   number for an id and loads the row. The first case is a number that stands before the label. The second is
   a whole number of four or more digits, in a column that is not named like an amount.
 - A remark at the end of the file is left out if it has too few cells, or follows an empty line. The report
-  counts it in `left_out`. If its text resembles the names or keys above it, Stele treats it as a record
-  instead.
+  counts it in `left_out`. If its text resembles the names or keys above it, it is in doubt.
 - A row that is left out still uses up a number of `{#}`, so the rows after it keep their numbers.
-- Rows of a Parquet file are never left out.
+- Rows of a Parquet file are left out only with `--drop-total`.
 """
 
 from __future__ import annotations
 
+import re
 from array import array
 from bisect import bisect_left
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import chain, compress, islice, takewhile
 
+from stele.common.errors import InputError
 from stele.load.cells import EMPTY_TEXT, is_value
 from stele.load.inference import meaning_of
-from stele.load.labels import Label, is_like_records, label_of, maybe_labelled, names_total, remarks_among
+from stele.load.labels import (
+    Label,
+    is_like_records,
+    label_of,
+    may_be_name,
+    maybe_labelled,
+    names_total,
+    remarks_among,
+)
 from stele.load.options import LoadOptions
 from stele.load.sums import Sums, is_exact, is_near, numbers_of, summed_columns
 from stele.load.tables import Row
@@ -54,6 +65,12 @@ _SMALL_MAX = 99
 _ID_DIGITS_MIN = 4
 _ROUND_DIGITS_MAX = 2
 _BLANK = frozenset({"", EMPTY_TEXT, "-", "--", "–", "—"})
+_has_digit = re.compile("[0-9]").search
+
+
+def _are_round(numbers: Iterable[float]) -> bool:
+    """Whether numbers have so few digits, as 300 has, that they may equal a sum by chance."""
+    return sum(len(f"{abs(each):.2f}".strip("0.")) for each in numbers) <= _ROUND_DIGITS_MAX
 
 
 class _Judge:
@@ -78,7 +95,7 @@ class _Judge:
         for column in (columns[place] for place in self._others[:2]):
             gaps = (index for index, cell in enumerate(column) if not cell and column[index - 1])
             marked |= {index for index in gaps if not rows[index][self._others[0]][:1].isdigit()}
-        totals: dict[int, int] = {}  # How many records each one sums.
+        totals = []
         doubted, start = {}, 0
         for index in self._sums.stops(values[0], marked):
             records = list(compress(rows[start:index], has_number[start:index]))
@@ -90,14 +107,14 @@ class _Judge:
                     size for size, sums in self._sums.groups() if self._is_total(row, numbers, size, sums)
                 )
                 if size := next(sizes, 0):
-                    totals[index] = size
+                    totals.append(index)
+                    self._has_subtotals |= size > 1 and not self._may_be_record(row, size)
                 else:
                     if label >= Label.LIKELY or self._is_doubted(row, numbers, label):
                         doubted[index] = False
                     self._add([row], numbers)
                 if label or size or index in doubted:
                     self._sums.start_group()
-        self._has_subtotals |= any(size > 1 for size in totals.values())
         return doubted | dict.fromkeys(totals, self._has_subtotals)
 
     def _add(self, records: Sequence[list[str]], sums: list[float]) -> None:
@@ -118,6 +135,24 @@ class _Judge:
         """Whether the previous data row's cell in column `place` starts with a digit, like a date or id."""
         return self._above[place][:1].isdigit()
 
+    def _lacks_id(self, gaps: list[int], labels: list[int]) -> bool:
+        """Whether the empty cells of a labelled row include a date or an id. Records often lack a note."""
+        return bool(gaps) and (gaps[0] < labels[0] or any(map(self._is_id, gaps + labels)))
+
+    def _may_be_record(self, row: list[str], size: int) -> bool:
+        """Whether a row that adds up the last `size` records may be a record whose name is "Total"."""
+        labels = [
+            place for place in self._others if row[place] != self._above[place] and label_of(row[place])
+        ]
+        gaps = self._gaps(row, size)
+        return (
+            bool(labels)
+            and all(
+                may_be_name(row[each], self._above) and not is_value(self._above[each]) for each in labels
+            )
+            and not (len(gaps) > 1 or self._lacks_id(gaps, labels))
+        )
+
     def _is_total(self, row: list[str], numbers: list[float], size: int, sums: list[float]) -> bool:
         """Whether a row is the total of the last `size` records."""
         columns = zip(self._summed, numbers, sums, strict=True)
@@ -133,16 +168,14 @@ class _Judge:
         figures = [place for place in new if place in self._summed and is_value(row[place].rstrip("%"))]
         whole = [place for place in figures if row[place].isdigit() and place not in exact]
         gaps = self._gaps(row, size)
-        is_round = sum(len(f"{abs(each):.2f}".strip("0.")) for each in exact.values()) <= _ROUND_DIGITS_MAX
+        is_round = _are_round(exact.values())
         if texts := [place for place in new if place not in figures]:
             # A number that is not a sum may be a mean, an id or a date.
             if min(new) < texts[0] or any(
                 len(row[place]) >= _ID_DIGITS_MIN for place in {*whole} - self._amounts
             ):
                 return False
-            # Records often lack a note, so a name counts as a label only if a date or id is missing.
-            lacks_id = gaps and (gaps[0] < texts[0] or any(map(self._is_id, gaps + texts)))
-            least = Label.NAME if lacks_id else Label.PLAIN if is_round else Label.LIKELY
+            least = Label.NAME if self._lacks_id(gaps, texts) else Label.PLAIN if is_round else Label.LIKELY
             return all(names_total(row[place], self._above, least) for place in texts)
         if {self._is_id(place) for place in self._others if row[place]} == {True, False}:
             return False  # A row with both a date or id and a text only lacks a note.
@@ -161,13 +194,15 @@ class _Judge:
         if gaps and (label or is_value(self._above[self._others[0]])) and not any(map(str.isdigit, texts[0])):
             return True
         value, place = numbers[0], self._summed[0]
-        is_telling = label or gaps or abs(value) > _SMALL_MAX or not value.is_integer()
+        has_id = any(row[each] != self._above[each] and _has_digit(row[each]) for each in self._others)
+        is_small = abs(value) <= _SMALL_MAX and value.is_integer()
+        is_telling = label or gaps or not (is_small or (has_id and _are_round([value])))
         adds_up = any(size > 1 and is_near(value, sums[0]) for size, sums in self._sums.groups())
         return bool(value and is_telling) and adds_up and row[place] != self._above[place]
 
 
 class _Found:
-    """Counts rows that are or may be totals, and keeps the first few and the last to cite in a warning."""
+    """Counts rows that are or may be totals, and keeps the first few and the last to cite in a message."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -218,19 +253,24 @@ class Totals:
         return ((row[0], []) if row[0] >= first and self.is_left_out(row[0]) else row for row in rows)
 
     def notices(self, name: str) -> Iterator[str]:
-        """Yield warnings about the rows that were left out as totals, and about rows that may be totals."""
+        """Yield a report of the rows that were left out."""
         if self._left_out.count:
-            yield (
-                f"{name}: left out as totals or closing remarks: {self._left_out.text(self._unit)}; "
-                "--keep-total treats them as records"
+            yield f"{name}: left out as totals or closing remarks: {self._left_out.text(self._unit)}"
+
+    def check(self, name: str) -> None:
+        """Raise InputError if the first pass has found rows that may be totals as well as records."""
+        if not self._doubted.count:
+            return
+        message = (
+            f"{name}: these rows may be totals or balances: {self._doubted.text(self._unit)}; give "
+            "--drop-total if all of them are, or --keep-total if they are records"
+        )
+        if self._left_out.count:
+            message += (
+                f". --keep-total also loads the totals or remarks in {self._left_out.text(self._unit)}, so "
+                "empty those in the file, or leave them out with --skip-last-lines"
             )
-        if self._doubted.count:
-            cure = " (in a new load, --skip-last-lines drops the last ones)" if self._may_leave_out else ""
-            yield (
-                f"{name}: loaded as records, but may be totals or balances: "
-                f"{self._doubted.text(self._unit)}; if they are, delete their documents{cure}; "
-                "if not, give --keep-total"
-            )
+        raise InputError(message)
 
     def _even(self, rows: Sequence[Row], width: int) -> list[list[str]]:
         """Rows of `width` cells, with "" for each kind of empty cell."""
@@ -261,7 +301,7 @@ class Totals:
                     is_record = may_load and is_like_records(cells[index], cells[: remarks[-1]])
                     found[index] = follows_total or not is_record
             for index, is_total in sorted(found.items()):
-                if is_total and self._may_leave_out:
+                if (is_total and self._may_leave_out) or self._options.drop_total:
                     self._left_out.add(portion[index])
                     self._lines.append(portion[index][0])
                     portion[index] = (portion[index][0], [])

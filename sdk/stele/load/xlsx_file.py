@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 import zlib
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
@@ -57,11 +58,10 @@ class Sheet:
         filled = ((line, row) for line, row in enumerate(values, start=1) if _is_filled(row))
         sample = [(line, list(map(str, row))) for line, row in islice(filled, SAMPLE_ROWS)]
         above, self._notices = skipped_lines(name, sample, options, known)
-        if survey.merged is not None:
-            self._notices.append(
-                f"{name}: of merged cells, such as {survey.merged}, only the first has a value"
-            )
         self._survey, self._values, self._above = survey, values, above
+        self._fill_merged()
+        self._long: dict[int, Place] = {}
+        """For each column, its first number with more digits than a spreadsheet keeps."""
         self._left = min(
             (next((n for n, each in enumerate(row) if each != ""), len(row)) for row in values[above:]),
             default=0,
@@ -82,6 +82,12 @@ class Sheet:
         types: dict[str, ColumnType] = {}
         mixed = []
         for place, name in enumerate(table.names, self._left):
+            if place in self._long and name not in (*self._options.number, *self._options.integer):
+                raise InputError(
+                    f"{self._name}: cell {cell_name(self._long[place])} has more than {DIGITS_SHOWN} digits, "
+                    "and a spreadsheet does not keep the last ones; enter codes again as text, or give "
+                    f"--number {shlex.quote(name)}"
+                )
             kind = _type_of(
                 {
                     each
@@ -93,7 +99,7 @@ class Sheet:
                 mixed.append(name)
             elif kind is not None:
                 types[name] = kind
-        return replace(table, types=types, mixed=mixed, notices=[*self._notices, *table.notices])
+        return replace(table, types=types, mixed=mixed, notices=self._notices)
 
     def _chosen(self, package: Package) -> tuple[str, Survey]:
         wanted = self._options.sheet
@@ -123,6 +129,22 @@ class Sheet:
                     f"{self._name}: cell {cell_name(place)} holds the error {error}; correct it, or give "
                     f"--null '{error}' to load it as an empty cell"
                 )
+
+    def _fill_merged(self) -> None:
+        """Apply --merged. A group's name belongs to all its rows, but a group's amount only to one."""
+        for (first, column), last in self._survey.merged:
+            rows = self._values[first : last + 1]
+            if first < self._above or len(rows) < 2 or rows[0][column : column + 1] in ([], [""]):
+                continue
+            if self._options.merged is None:
+                raise InputError(
+                    f"{self._name}: cell {cell_name((first, column))} is merged over several rows; give "
+                    "--merged all if its value belongs to each row, or --merged first"
+                )
+            for number, row in enumerate(rows, first) if self._options.merged == "all" else ():
+                row[column] = rows[0][column]
+                if (first, column) in self._survey.padded:
+                    self._survey.padded[number, column] = self._survey.padded[first, column]
 
     def _note_columns(self) -> None:
         """Note the types and the largest number in each column of the records."""
@@ -197,8 +219,8 @@ class Sheet:
         exact = self._number(value, place)
         if exact != exact.to_integral_value():
             return f"{exact:f}"
-        if exact.adjusted() >= DIGITS_SHOWN and _LONG not in self._notices:
-            self._notices.append(_LONG)
+        if exact.adjusted() >= DIGITS_SHOWN:
+            self._long.setdefault(place[1], place)
         return str(int(exact)).zfill(self._survey.padded.get(place, 0))
 
     def _number(self, value: float, place: Place) -> Decimal:
@@ -211,12 +233,6 @@ class Sheet:
             if (amount := amount_near(value, largest)) is not None:
                 return amount
         return Decimal(f"{value:.{DIGITS_SHOWN}g}" if is_formula else repr(value))
-
-
-_LONG = (
-    f"the sheet has numbers of more than {DIGITS_SHOWN} digits, whose last digits a spreadsheet does not "
-    "keep; if they are codes, enter them again as text"
-)
 
 
 def _is_filled(row: list[Any]) -> bool:

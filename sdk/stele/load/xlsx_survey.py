@@ -47,7 +47,8 @@ class Survey:
     """Negative cells with a number format. The xlsx reader loses the sign if it is a time format."""
     currencies: dict[Place, str] = field(default_factory=dict)
     """The currency of each cell whose number format shows one."""
-    merged: str | None = None
+    merged: list[tuple[Place, int]] = field(default_factory=list)
+    """The first cell and the last row of each range that is merged over several rows."""
 
 
 def cell_name(place: Place) -> str:
@@ -56,6 +57,15 @@ def cell_name(place: Place) -> str:
         left, letter = divmod(left - 1, 26)
         letters = chr(ord("A") + letter) + letters
     return f"{letters}{place[0] + 1}"
+
+
+def _place_of(reference: str) -> Place | None:
+    if (found := _reference(reference)) is None:
+        return None
+    column = -1
+    for letter in found[1]:
+        column = (column + 1) * 26 + ord(letter) - ord("A")
+    return int(found[2]) - 1, column
 
 
 class Package:
@@ -149,17 +159,15 @@ class _SheetReader:
         self._tag = tag = _local(tag)
         if tag == "c":
             self._cell, self._value, self._is_formula = attributes, "", False
-            self._column += 1
-            if (found := _reference(attributes.get("r", ""))) is not None:
-                self._row, self._column = int(found[2]) - 1, -1
-                for letter in found[1]:
-                    self._column = (self._column + 1) * 26 + ord(letter) - ord("A")
+            self._row, self._column = _place_of(attributes.get("r", "")) or (self._row, self._column + 1)
         elif tag == "row":
             self._row, self._column = int(attributes.get("r", self._row + 2)) - 1, -1
         elif tag == "f":
             self._is_formula = True
         elif tag == "mergeCell":
-            self.found.merged = self.found.merged or attributes.get("ref")
+            first, last = map(_place_of, attributes.get("ref", "").partition(":")[::2])
+            if first and last and first[0] < last[0]:
+                self.found.merged.append((first, last[0]))
 
     def text(self, text: str) -> None:
         if self._tag in ("v", "t"):

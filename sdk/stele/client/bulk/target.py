@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import asyncio
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple, Protocol, runtime_checkable
 
 from stele.client.documents.single import Documents
@@ -12,17 +13,20 @@ from stele.rules.declaration import Declaration
 
 SAMPLE_DOCUMENTS_MAX = 500
 
+Keyed = tuple[str, dict[str, Any]]
+
 
 class BulkTarget(NamedTuple):
     """The table of a load: its declaration, and its first documents.
 
-    `documents` is None if the caller may not read them. `keys` are their keys.
+    `documents` is None if the caller may not read them. `scan` yields the keys and documents with a key
+    prefix. It blocks, so it must not run on the client's event loop.
     """
 
     table: str
     declaration: Declaration | None = None
     documents: Sequence[dict[str, Any]] | None = ()
-    keys: Sequence[str] = ()
+    scan: Callable[[str], Iterable[Keyed]] = lambda _: ()
 
 
 @runtime_checkable
@@ -34,12 +38,23 @@ class Following(Protocol):
 
 async def read_target(tables: Tables, documents: Documents, table: str) -> BulkTarget:
     """The declaration and the first documents of a table, as far as the caller may read them."""
-    declaration = None
+    declaration, loop = None, asyncio.get_running_loop()
+
+    async def page(prefix: str, after: str | None) -> list[Keyed]:
+        found = documents.scan(table, prefix=prefix, after=after, limit=SAMPLE_DOCUMENTS_MAX)
+        return [(each.key, each.data) async for each in found]
+
+    def scan(prefix: str) -> Iterator[Keyed]:
+        after = None
+        while found := asyncio.run_coroutine_threadsafe(page(prefix, after), loop).result():
+            yield from found
+            after = found[-1][0]
+
     try:
         declaration = (await tables.table(table)).declaration
-        found = [each async for each in documents.scan(table, limit=SAMPLE_DOCUMENTS_MAX)]
+        first = await page("", None)
     except Forbidden:
         return BulkTarget(table, declaration, None)
     except NotFound:  # The load reports it, unless its lines name other tables.
         return BulkTarget(table)
-    return BulkTarget(table, declaration, [each.data for each in found], [each.key for each in found])
+    return BulkTarget(table, declaration, [data for _, data in first], scan)

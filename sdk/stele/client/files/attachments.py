@@ -285,7 +285,7 @@ class Attachments:
         if_absent: bool = False,
         idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
-        refuse_growth: bool = False,
+        refuse_growth: bool = True,
     ) -> Attachment:
         """Attach a file of up to 1 GiB to a document.
 
@@ -295,9 +295,8 @@ class Attachments:
         The file is committed with a new revision, which has `data`, or else the document's present content.
         It is kept as long as that revision's content. After an interruption, the same call sends only the
         missing chunks; a failed call rewinds an open file to where it was. Raises as `put`, OSError, and
-        Invalid if the file changes before the commit. Only text may grow, as a log does: it is stored up to
-        the size that it had when the call began, and a warning is logged. `refuse_growth` makes that an
-        error too.
+        Invalid if the file grows or changes before the commit. To store a live log up to the size that it had
+        when the call began, pass `refuse_growth=False`.
 
             await ledger.attach("patients", "p-4", "scan.pdf")
         """
@@ -327,7 +326,7 @@ class Attachments:
         if_absent: bool = False,
         idempotency_key: Key | None = None,
         progress: OnProgress | None = None,
-        refuse_growth: bool = False,
+        refuse_growth: bool = True,
     ) -> Attached:
         """Attach up to 100 files in one revision, as a write-once table requires. See `attach`."""
         if self._session.signer is not None:

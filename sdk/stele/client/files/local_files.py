@@ -3,10 +3,10 @@
 An open file is read from its present position. A failed or cancelled call restores that position, and so does
 `transact` before it runs a function again. A stream that cannot seek is copied to a temporary file, which a
 repeated call with the same stream object reads, until one call succeeds. After a success, the file or stream
-is at the end of the stored part. If a later call finds no further bytes, the client logs a warning.
+is at the end of the stored part. A later call that finds no further bytes raises Invalid.
 
-The client reads a file again before the commit, and refuses it if it has changed, unless it is text that has
-only grown. It cannot notice a program that pauses its writing for the whole upload.
+The client reads a file again before the commit, and refuses it if it has changed. It cannot notice a program
+that pauses its writing for the whole upload.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Source:
 
 
 @asynccontextmanager
-async def sources_of(files: Sequence[File], *, refuse_growth: bool = False) -> AsyncIterator[list[Source]]:
+async def sources_of(files: Sequence[File], *, refuse_growth: bool) -> AsyncIterator[list[Source]]:
     """Context manager: open files for upload, and compute their sizes and hashes.
 
     After an exception, each stream is rewound to its initial position. Raises Invalid and OSError.
@@ -93,7 +93,7 @@ async def sources_of(files: Sequence[File], *, refuse_growth: bool = False) -> A
                     opened[id(each.source)] = file
                     await asyncio.to_thread(file.measure, FILE_SIZE_BYTES_MAX)
                     if stream is each.source:
-                        before_rerun(file.rewind)
+                        before_rerun(file.rewind, stream)
             yield [Source(*named, opened[id(each.source)]) for each, named in zip(files, names, strict=True)]
     except InputError as error:
         raise Invalid(str(error)) from error
