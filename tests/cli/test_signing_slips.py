@@ -23,8 +23,7 @@ def test_an_attachment_drops_a_signature_only_on_request(stele, ledger, tmp_path
     assert stele("approval", "key").code == 0
     (tmp_path / "scan").write_bytes(b"scan")
     attach = "attachment", "put", ledger, "t", "k", tmp_path / "scan"
-    new = stele(*attach, "--data", "{}")
-    assert (new.code, "unsigned" in new.err) == (0, True)
+    assert stele(*attach, "--data", "{}").code == 2
     assert stele("document", "put", ledger, "t", "k", "{}").code == 0
     assert stele(*attach).code == 2
     assert stele("document", "get", ledger, "t", "k", "-o", "json").json["signers"]
