@@ -144,6 +144,19 @@ def test_a_deferred_key_names_itself_and_the_remedy(database):
             assert (raised.value.diag.table_name, raised.value.diag.constraint_name) == ("r", "late")
 
 
+def test_a_refused_definition_does_not_make_javas_pool_close_the_connection(database):
+    with psycopg.connect(database.dsn, autocommit=True, application_name="PostgreSQL JDBC Driver") as jdbc:
+        for statement, sqlstate in (
+            ("CREATE TABLE t (opens time)", "0AS01"),
+            ("COMMENT ON TABLE t IS 'text'", "0AS01"),
+            ("DROP TABLE t", "42P01"),
+            ("SELECT '12:00'::time", "0A000"),
+        ):
+            with pytest.raises(psycopg.Error) as raised:
+                jdbc.execute(statement, binary=True)
+            assert raised.value.sqlstate == sqlstate
+
+
 def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):
     with psycopg.connect(database.dsn, autocommit=True) as connection:
         connection.execute("CREATE TABLE t (id int PRIMARY KEY)")

@@ -21,6 +21,7 @@ from stele.gateway.errors import (
     SYNTAX_ERROR,
     Fatal,
     Refusal,
+    keeping_connection,
     refusal_of,
 )
 from stele.gateway.execution import Executor
@@ -30,6 +31,7 @@ from stele.gateway.metrics import Metrics
 from stele.gateway.prepared import Columns, Portal, Prepared
 from stele.gateway.scanning import split
 from stele.gateway.session import Session
+from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire.postgres import OUTCOME_UNKNOWN
 
 _COPYING = "dcf"
@@ -39,6 +41,7 @@ PostgreSQL ignores these messages outside COPY, because they can follow a refuse
 """
 
 _UNAUTHENTICATED = "28P01"
+_JDBC = "PostgreSQL JDBC Driver"
 
 _MESSAGE_COPIES = 4
 """How many times a message's size is charged to the memory budget.
@@ -298,8 +301,11 @@ class Conversation:
         is_last = not self._session.transactions.in_block and await self._channel.next_kind() == "S"
         try:
             tag = await self._send_rows(portal, rows_max, is_last=is_last)
-        except EXPECTED:
+        except EXPECTED as error:
             await self._registry.close_portal(name)
+            is_jdbc = self._session.settings["application_name"] == _JDBC
+            if is_jdbc and first_word(portal.statement.text) in (*DEFINING, "COMMENT"):
+                raise keeping_connection(refusal_of(error, self._offset)) from error
             raise
         self._channel.send(pg.PortalSuspended() if tag is None else pg.CommandComplete(tag))
 

@@ -70,3 +70,14 @@ def refusal_of_syntax(error: QueryInvalid, offset: int) -> Refusal:
 
 def unsupported(what: str) -> Refusal:
     return Refusal(NOT_SUPPORTED, f"{what} is not supported")
+
+
+def keeping_connection(refusal: Refusal) -> Refusal:
+    """The refusal of a definition, with a SQLSTATE after which HikariCP does not close the connection.
+
+    Hibernate goes on after a refused definition. With a closed connection, it would skip all unique
+    constraints in silence.
+    """
+    if refusal.sqlstate != NOT_SUPPORTED:
+        return refusal
+    return Refusal("0AS01", str(refusal), **refusal.fields)
