@@ -100,6 +100,8 @@ def _call(rng: Random, number: int, is_async: bool, signs: bool) -> Call:
     (form,) = rng.choices(list(weights), list(weights.values()))
     steps, slips = _steps(rng, number, form, signs), _slips(form, is_async)
     slip = rng.choice(slips) if slips and rng.random() < 0.55 else ""
+    if signs and slip == "unrelated outside write":
+        slip = ""  # That write needs an idempotency key, which a signed statement cannot have.
     if slip == "id with iterator":
         return Call(number, form, steps, slip)  # A justified rerun would exhaust the iterator, too.
     takes_key = not (signs and form == "single" and steps[0].verb == "statement")

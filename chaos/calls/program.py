@@ -196,8 +196,12 @@ class Program:
             await result(tx.get(TABLE, step.key))
         if slip == "nested transact":
             await result(self._ledger.transact(lambda inner: _send(inner, step)))
-        elif slip in ("ledger for tx", "unrelated outside write"):
+        elif slip == "ledger for tx":
             await result(_send(self._ledger, step))
+        elif slip == "unrelated outside write":  # Without a key, a rerun may not write outside again.
+            await result(
+                _send(self._ledger, step, idempotency_key=f"outside-{self._call.number}-{self.runs}")
+            )
 
     async def _last_step(self, tx: Any, step: Step) -> None:
         slip = self._call.slip

@@ -138,14 +138,22 @@ def test_a_role_that_may_only_erase(tmp_path, scope):
         token, warnings = node.token("eve", "eraser", ledger="shop", **scope), []
         with BlockingClient(node.url, token=token, trust=trust) as client:
             shop = client.ledger("shop")
-            assert shop.retention("cars", verify=False if scope else None).keep_days is None
+            assert shop.retention("cars").keep_days is None
             if scope:
-                with pytest.raises(Forbidden):
-                    shop.retention("cars")
                 with pytest.raises(Forbidden):
                     shop.erase("cars", "a", "all", reason="x", verify=True)
             assert shop.erase("cars", "a", "all", reason="x", warn=warnings.append).versions == [(0, 0)]
         assert len(warnings) == len(scope)
+
+
+def test_a_retention_without_its_proof_is_not_returned(here, monkeypatch):
+    async def refuse(*_):
+        raise Forbidden("no proof")
+
+    monkeypatch.setattr("stele.client.proofs.reads.ProvedReads.proved_entry", refuse)
+    with pytest.raises(Forbidden):
+        here.retention("cars")
+    assert here.retention("cars", verify=False).keep_days is None
 
 
 def test_retention_and_holds_are_proved(here, monkeypatch):

@@ -147,12 +147,13 @@ def test_requests_for_a_ledger_that_was_replaced_are_refused(node: ServedNode, l
         node.ask("PUT", f"{document}?{old}", {"n": "lost"}, {"If-Match": '"0"'}),
         node.ask("DELETE", f"{base}/tables/cars?{old}"),
         node.ask("DELETE", f"{base}?{old}"),
-        transact(node, ledger, 1, query=f"?{old}"),
+        transact(node, ledger, 1, {"table": "cars", "key": "unused"}, query=f"?{old}"),
     ]
     assert {(answer.status, answer.slug) for answer in refused} == {(409, "ledger-replaced")}
     now = node.ask("GET", document)
     assert (now.json["version"], now.json["data"]) == (0, {"n": "new"})
-    assert transact(node, ledger, 1, query=f"?ledger_id={now.headers['Stele-Ledger-Id']}").status == 200
+    query = f"?ledger_id={now.headers['Stele-Ledger-Id']}"
+    assert transact(node, ledger, 1, {"table": "cars", "key": "unused"}, query=query).status == 200
 
 
 def test_a_table_is_dropped_by_its_id_only_while_it_has_the_name(node: ServedNode, ledger: str) -> None:

@@ -88,10 +88,13 @@ def test_each_transaction_of_a_batch_is_counted(limited):
     assert {each["problem"]["type"] for each in found[committed:]} == {"urn:stele:problem:rate-limited"}
 
 
+READ = {"read_seq": 0, "conditions": [{"table": "cars", "key": "unused", "version": None}]}
+
+
 def test_a_batch_repeats_a_transaction_that_came_alone(node, ledger):
     base, key = f"/v1/ledgers/{ledger}", 'k"\\'
-    alone = node.ask("POST", f"{base}/transactions", *transactions({"read_seq": 0}), {"Idempotency-Key": key})
-    body = {"transactions": transactions({"idempotency_key": key, "read_seq": 0}, {"idempotency_key": key})}
+    alone = node.ask("POST", f"{base}/transactions", *transactions(READ), {"Idempotency-Key": key})
+    body = {"transactions": transactions({"idempotency_key": key, **READ}, {"idempotency_key": key})}
     same, other = node.ask("POST", f"{base}/batches", body).json["outcomes"]
     assert same == {"committed": alone.json}
     assert other["problem"]["type"].endswith("idempotency-key-reused")
@@ -104,11 +107,11 @@ def test_the_ledger_id_of_the_request_applies_to_each_write(node, unwritten):
 
 def test_a_transaction_repeats_one_of_a_batch(node, ledger):
     base, key = f"/v1/ledgers/{ledger}", 'k"\\'
-    body = {"transactions": transactions({"idempotency_key": key, "read_seq": 0})}
+    body = {"transactions": transactions({"idempotency_key": key, **READ})}
     (first,) = node.ask("POST", f"{base}/batches", body).json["outcomes"]
     same, other = [
         node.ask("POST", f"{base}/transactions", each, {"Idempotency-Key": key})
-        for each in transactions({"read_seq": 0}, {})
+        for each in transactions(READ, {})
     ]
     assert (same.json, same.headers["Idempotent-Replayed"]) == (first["committed"], "true")
     assert other.slug == "idempotency-key-reused"

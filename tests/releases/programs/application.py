@@ -4,7 +4,7 @@ import sys
 from pathlib import Path
 
 from stele.cli.main import run
-from stele.client import BlockingClient, Conflict, Delete, Gone, NotFound, Put, TrustPolicy
+from stele.client import BlockingClient, Conflict, Delete, Gone, NotFound, Put, TrustPolicy, Unchanged
 
 url, folder = sys.argv[1], Path(sys.argv[2])
 policy = folder / "policy"
@@ -30,7 +30,7 @@ with BlockingClient(url, trust=TrustPolicy.parse(policy.read_text())) as client:
     first = shop.transact([Put("orders", key, {"n": 1}) for key in "abc"], idempotency_key="once")
     again = shop.transact(operations=[Put("orders", key, {"n": 1}) for key in "abc"], idempotency_key="once")
     assert again.seq == first.seq == shop.transaction(first.tx).seq
-    shop.transact([Delete("orders", "b")], conditions=[], read_seq=first.seq)
+    shop.transact([Delete("orders", "b")], conditions=[Unchanged("orders", "b")], read_seq=first.seq)
     shop.transact_json(b'{"operations":[{"op":"put","table":"orders","key":"a","data":{"n":2}}]}')
     assert shop.get("orders", "a").data == {"n": 2}
     assert shop.get("orders", "a", version=0).data == {"n": 1}

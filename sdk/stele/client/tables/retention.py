@@ -39,7 +39,7 @@ class Retentions:
 
         `table` is its name or id. The id also reaches a dropped table whose name another one has taken.
         Except for such a table, the periods are proved if the client has a trust policy. To prove a hold,
-        call `hold()`. A principal that may not get proofs needs `verify=False`.
+        call `hold()`.
         """
         name, query = name_and_id(table)
         answer = await self._session.call(
