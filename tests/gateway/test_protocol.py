@@ -216,6 +216,7 @@ def test_conversations_are_those_of_postgres(database, postgres, steps):  # noqa
         for step in steps:
             messages = [Query(step)] if isinstance(step, str) else step
             found, wanted = ours.exchange(*messages), theirs.exchange(*messages)
+            found = [each for each in found if not (each[0] == "S" and each[1].startswith(b"stele."))]
             if errors(wanted):  # An error may be found at a later message, and before the columns are known.
                 found, wanted = ([each for each in side if each[0] not in "12Tn"] for side in (found, wanted))
             assert found == wanted, step

@@ -1,0 +1,110 @@
+"""Writers outside PostgreSQL's dialect respect its dropped columns and its defaults."""
+
+from datetime import datetime
+from decimal import Decimal
+
+import psycopg
+import pytest
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from stele.client import BlockingClient, SteleError
+from stele.format.note import SigningKey
+from stele.qldb.export.block import check_block
+from stele.qldb.ion import read_text
+from tests.gateway.test_definition_steps import define
+from tests.node.conftest import node  # noqa: F401
+from tests.node.qldb.journals import Ledger
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def sql(database):
+    with psycopg.connect(database.dsn, autocommit=True) as connection:
+        yield connection.execute
+
+
+@pytest.fixture
+def ledger(stele_blocking_ledger):
+    return stele_blocking_ledger
+
+
+@pytest.fixture
+def signed(database):
+    with BlockingClient(database.endpoint) as client:
+        yield client.ledger(database.name, signer=SigningKey("ada", Ed25519PrivateKey.generate()))
+
+
+@pytest.fixture
+def dropped(sql, ledger):
+    """A table whose rows have an undeclared field, and a value in a dropped column."""
+    sql("CREATE TABLE t (lost int DEFAULT 1, id int PRIMARY KEY, n int, ssn text)")
+    sql("INSERT INTO t (id, n, ssn) SELECT n, 0, 'secret' FROM generate_series(1, 8) n")
+    ledger.query("UPDATE t SET free = 1")
+    sql("ALTER TABLE t DROP COLUMN ssn")
+    sql("ALTER TABLE t DROP COLUMN lost")
+
+
+@pytest.mark.usefixtures("dropped")
+def test_a_later_revision_lacks_a_dropped_column(sql, ledger, signed):
+    def read_and_put(transaction):
+        transaction.put("t", "7", transaction.get("t", "7").data | {"n": 1})
+
+    sql("UPDATE t SET n = 1 WHERE id = 1")
+    sql("INSERT INTO t VALUES (2, 1) ON CONFLICT (id) DO UPDATE SET n = 1")
+    sql("UPDATE t SET id = 9, n = 1 WHERE id = 3")
+    ledger.query("UPDATE t SET n = 1 WHERE id = 4")
+    ledger.update("t", "5", add={"n": 1})
+    ledger.put("t", "6", ledger.get("t", "6").data | {"n": 1})
+    for _ in range(2):
+        ledger.transact(read_and_put, idempotency_key="once")
+    with pytest.raises(SteleError, match="REMOVE"):
+        signed.query("UPDATE t SET n = 1 WHERE id = 8")
+    signed.query("UPDATE t SET n = 1 REMOVE ssn REMOVE lost WHERE id = 8")
+    assert [each.data for each in ledger.scan("t")] == [
+        {"id": each, "n": 1, "free": 1} for each in (1, 2, 4, 5, 6, 7, 8, 9)
+    ]
+    sql("ALTER TABLE t ADD COLUMN ssn text")
+    sql("UPDATE t SET ssn = 'new'")
+    ledger.query("ALTER TABLE t DROP ssn")  # PartiQL drops only the declaration.
+    sql("UPDATE t SET n = 2")
+    assert ledger.get("t", "1").data["ssn"] == "new"
+
+
+@pytest.mark.usefixtures("dropped")
+def test_a_new_value_under_the_name_of_a_dropped_column_stays(sql, ledger):
+    ledger.query("UPDATE t SET ssn = 'new' WHERE id = 1")
+    ledger.update("t", "2", set={"ssn": "new"})
+    ledger.put("t", "9", {"id": 9, "ssn": "new"})
+    sql("UPDATE t SET n = 1")
+    assert ledger.query("SELECT VALUE id FROM t WHERE ssn IS NOT MISSING") == [1, 2, 9]
+
+
+def test_partiql_inserts_the_defaults(sql, ledger, signed):
+    sql(
+        "CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), n int, state text DEFAULT 'open', "
+        "fee numeric(5, 2) NOT NULL DEFAULT 1.5, made timestamptz DEFAULT now())"
+    )
+    first, second = ledger.query("INSERT INTO t << {'n': 1}, {'n': 2, 'state': NULL} >> RETURNING *")
+    assert (first["state"], second["state"], first["fee"]) == ("open", None, Decimal("1.50"))
+    assert (type(first["made"]), first["made"]) == (datetime, second["made"])
+    for action, state in (("UPDATE", None), ("REPLACE", "open")):
+        ledger.query(f"INSERT INTO t {{'id': ?, 'n': 3}} ON CONFLICT DO {action} EXCLUDED", second["id"])
+        assert sql("SELECT state FROM t WHERE n = 3").fetchall() == [(state,)]
+
+    sql("CREATE TABLE u (id int PRIMARY KEY, state text DEFAULT 'open')")
+    with pytest.raises(SteleError, match="state"):
+        signed.query("INSERT INTO u {'id': 1}")
+    signed.query("INSERT INTO u {'id': 1, 'state': 'open'}")
+    signed.query("INSERT INTO u {'id': 1} ON CONFLICT DO UPDATE EXCLUDED")
+
+
+def test_qldbs_drivers_get_defaults_and_valid_hashes_without_dropped_columns(node):  # noqa: F811
+    ledger = Ledger(node)
+    define(node, ledger.name, "CREATE TABLE t (n int, ssn text, fee numeric(5, 2) DEFAULT 1.5)")
+    ledger.run("INSERT INTO t {'n': 1, 'ssn': 'secret'}")
+    define(node, ledger.name, "ALTER TABLE t DROP COLUMN ssn")
+    ledger.run("UPDATE t SET n = 2")
+    block = ledger.qldb.get_block(Name=ledger.name, BlockAddress={"IonText": ledger.digest()[1]})
+    check_block(read_text(block["Block"]["IonText"]))
+    assert [dict(each) for each in ledger.run("SELECT * FROM t")] == [{"n": 2, "fee": Decimal("1.50")}]
