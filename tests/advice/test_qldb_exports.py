@@ -69,6 +69,21 @@ def test_an_unfinished_export_is_repaired(stele, client, journal, blocks, repair
     assert written(client.ledger(journal.name)) == (ROWS[:1] if is_partial else ROWS)
 
 
+@pytest.mark.parametrize("repair", ["add the exports", "--partial"])
+def test_an_export_that_ends_before_a_digest_is_completed(stele, client, journal, blocks, repair):
+    write_export(Path("export"), journal, blocks[:1], export="first")
+    Path("digests").mkdir()
+    for tip in range(len(blocks)):
+        Path(f"digests/{tip}").write_text(journal.saved_digest(tip))
+    command = *IMPORT, "--digests", "digests"
+    advised(f"({repair})", stele(*command).err)
+    is_partial = repair == "--partial"
+    if not is_partial:
+        write_export(Path("export"), journal, blocks[1:], export="later")
+    succeeds(stele(*command, *[repair] * is_partial))
+    assert written(client.ledger(journal.name)) == (ROWS[:1] if is_partial else ROWS)
+
+
 def test_a_weak_proof_is_repeated_with_a_policy(stele, client, journal, blocks):
     write_export(Path("export"), journal, blocks)
     succeeds(stele(*IMPORT))

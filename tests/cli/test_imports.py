@@ -232,7 +232,8 @@ def test_a_ledger_as_it_was(
     at = json.loads(exported[2])["header"]["at"]
     monkeypatch.setenv("STELE_ENDPOINTS", other.url)
     assert stele("import", export, "--until-seq", 9_999).code == 1
-    assert stele("import", export, "--until-time", "2020-01-01T00:00:00Z").code == 1
+    for outside in ("2020-01-01T00:00:00Z", "2999-01-01T00:00:00Z"):
+        assert stele("import", export, "--until-time", outside).code == 1
     assert stele("import", export, "--until-time", at).code == 0
     assert shown(other, ledger, "a") == {"n": 0}
     back = stele("import", export, "--until-seq", "1")

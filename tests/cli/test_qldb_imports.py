@@ -91,9 +91,10 @@ def exported(stele: Stele, ledger: str) -> list[dict[str, Any]]:
     return [json.loads(line) for line in found.out.splitlines()[1:]]
 
 
-def is_proved(stele: Stele, journal: Journal, export: Path) -> bool:
+def is_proved(stele: Stele, journal: Journal, export: Path, *options: str) -> bool:
     key = stele("ledger", "show", journal.name, "-o", "json").json["verifier_key"]
-    return bool(stele("import", "qldb", export, "--verifier-key", key, "-o", "json").json["proved"])
+    done = stele("import", "qldb", export, *options, "--verifier-key", key, "-o", "json")
+    return done.code == 0 and done.json["proved"]
 
 
 def test_an_import_is_proved_only_by_a_comparison_under_a_policy(
@@ -130,8 +131,7 @@ def test_a_ledger_that_was_changed_after_its_import_is_not_proved(
     for command in commands[change]:
         assert stele(*command).code == 0
     done = stele("import", "qldb", tmp_path / "export", "--policy", policy, "-o", "json")
-    assert (done.code, done.json["proved"]) == (0, False)
-    assert "has all blocks of the export, but" in done.json["notes"][-1]
+    assert (done.code, "has all blocks of the export, but" in done.err) == (4, True)
 
 
 @pytest.mark.parametrize("forgery", ["earlier", "later", "split", "content"])
@@ -724,15 +724,18 @@ def test_a_table_that_was_restored_after_another_one_had_its_name(
         blocks += [journal.put("T", CAR, {"n": n}) for n in (3, 4)]
     write_export(tmp_path, journal, blocks)
     monkeypatch.setattr(importing, "CHUNK_SIZE_BYTES", 1)
+    for options in (("--check-only",), ()):
+        refused = stele("import", "qldb", tmp_path, *options)
+        assert (refused.code, "--partial" in refused.err) == (1, True)
     for _ in range(2):
-        done = stele("import", "qldb", tmp_path, "-o", "json")
+        done = stele("import", "qldb", tmp_path, "--partial", "-o", "json")
         assert done.code == 0, done.err
         assert "table T was restored in QLDB after another one had had its name" in done.json["notes"][0]
     assert stele("document", "get", journal.name, "T", CAR).code == (0 if is_changed else 3)
     assert stele("document", "get", journal.name, "T", BIKE).code == 3
     tables = stele("query", journal.name, "SELECT * FROM information_schema.user_tables", "-o", "json").json
     assert len(tables) == 3
-    assert is_proved(stele, journal, tmp_path)
+    assert is_proved(stele, journal, tmp_path, "--partial")
 
 
 def test_a_restored_table_that_was_dropped_again(stele: Stele, journal: Journal, tmp_path: Path) -> None:

@@ -151,8 +151,9 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
     if until.seq is not None and until.seq > end_seq:
         raise InputError(f"{file} ends with block {end_seq}, before --until-seq {until.seq}: export again")
     if until.at_us is not None and report.last_at and until.at_us > parse_time(report.last_at):
-        observer.warn(
-            f"warning: {file} ends at {report.last_at}, and lacks any later writes up to --until-time"
+        raise InputError(
+            f"{file} ends at {report.last_at}, and lacks any later writes up to --until-time: export again, "
+            "or omit --until-time to import the whole file"
         )
     with export.open() as source:
         if not source.rewindable:

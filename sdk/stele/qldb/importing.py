@@ -75,7 +75,7 @@ class QldbExport:
         if not partial:
             _check_complete(listing)
         if self._kept:
-            _check_comparable(listing, self._kept)
+            _check_comparable(listing, self._kept, partial=partial)
         else:
             observer.warn(
                 "without --digests only internal consistency is checked, which shows damage but not forgery"
@@ -123,6 +123,12 @@ class QldbExport:
                 yield lines
                 done = journal.next - journal.first
                 bar.update(done, completed=done)
+        if journal.definitions.incomplete and not self._partial:
+            raise InputError(
+                "tables were restored in QLDB after others had had their names, so their unchanged documents "
+                f"would be only in their history: {named(sorted(journal.definitions.incomplete))}. To finish "
+                "the import without those documents, add --partial"
+            )
 
 
 def _check_complete(listing: Listing) -> None:
@@ -151,14 +157,20 @@ def _check_complete(listing: Listing) -> None:
         )
 
 
-def _check_comparable(listing: Listing, kept: list[KeptDigest]) -> None:
-    """Raise InputError unless at least one saved digest can be checked against the export's blocks."""
+def _check_comparable(listing: Listing, kept: list[KeptDigest], *, partial: bool) -> None:
+    """Raise InputError unless a saved digest can be checked, or if one shows that the export ends early."""
     first, last = listing.files[0].first, listing.files[-1].last
     if first or not any(each.strand == listing.strand and each.tip <= last for each in kept):
         raise InputError(
             f"the export has the blocks {first} to {last} of journal {listing.strand}, and no digest is over "
             f"blocks from 0 up to one of these: {kept[0].file} is over blocks 0 to {kept[0].tip} of journal "
             f"{kept[0].strand}. Add the digests or files that are missing, or import without --digests"
+        )
+    later = next((each for each in kept if each.strand == listing.strand and each.tip > last), None)
+    if later is not None and not partial:
+        raise InputError(
+            f"the export ends with block {last}, but {later.file} is a digest of blocks up to {later.tip}: "
+            "add the exports of later blocks, or import it without them with --partial"
         )
 
 
@@ -216,16 +228,16 @@ def _import(
         tables.check()
         notes.extend(tables.define())
         ledger.import_blocks(b"", finish=True)
-    proved = False
+    proved, change = False, None
     # A node can avoid the comparison by claiming to lack blocks.
     is_compared = known.finished and known.next == last + 1
     if ledger.verifies and is_compared and held is not None and not (held.erased or held.redacted):
         change = held.deviation(journal.definitions)
         proved = change is None
-        if change is not None:
-            notes.append(f"the ledger has all blocks of the export, but {change}")
     for table, key in journal.erased_documents():
         _erase_stand_in(ledger, table, key)
+    if change is not None:
+        raise Conflict(f"the import is not proved: the ledger has all blocks of the export, but {change}")
     info = ledger.info()
     return ImportedLedger(info.name, info.id, info.size, proved)
 

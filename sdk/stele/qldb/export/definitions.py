@@ -47,6 +47,9 @@ class Definitions:
         """Tables with a DROP INDEX whose index is unknown, because its id occurs nowhere else."""
 
         self._restored_ids: set[str] = set()
+        self._incomplete_ids: set[str] = set()
+        self.incomplete: set[str] = set()
+        """The existing tables that were restored without their documents, as another had taken their name."""
 
     @property
     def notes(self) -> list[str]:
@@ -126,6 +129,7 @@ class Definitions:
         self.dropped[table] = self.tables.pop(table, [])
         self._dropped_before[table] = self._dropped_ids.get(table)
         self._dropped_ids[table] = self._newest.get(table)
+        self.incomplete.discard(table)
 
     def apply(self, statement: str) -> None:
         """Update the tracked tables and indexes from a committed DDL statement."""
@@ -153,10 +157,13 @@ class Definitions:
                     if self._newest[restored] == table_id:
                         del self._dropped_ids[restored]
                     else:
+                        self._incomplete_ids.add(table_id)
                         self._notes.append(
                             f"table {restored} was restored in QLDB after another one had had its name: "
                             "documents that did not change later are only in its history"
                         )
+                    if table_id in self._incomplete_ids:
+                        self.incomplete.add(restored)
             case CreateIndex(fields=fields) as index:
                 indexes = self.tables.setdefault(table, [])
                 if all(each.fields != fields for each in indexes):
