@@ -191,7 +191,7 @@ async def test_the_node_accepts_every_form(sender, ledger):
     assert [file.size_bytes for file in await ledger.attachments("events", attached.key)] == [len(large)]
     count = "SELECT COUNT(*) AS n FROM events WHERE "
     assert await ledger.query(count + "COALESCE(_raw, _raw_base64, _attachment) IS NOT NULL") == [{"n": 5}]
-    assert await ledger.query(count + """id = 1 OR _raw LIKE '%"a"%'""") == [{"n": 3}]
+    assert await ledger.query(count + """(id IS INT AND id = 1) OR _raw LIKE '%"a"%'""") == [{"n": 3}]
 
 
 async def test_records_that_the_table_refuses_become_raw_text(sender, ledger):
