@@ -26,6 +26,7 @@ def test_a_role_without_ownership_follows_the_others_when_one_table_loses_its_ke
     assert "DROP TABLE" in mirror.follow("--table", "t", "--table", "u", code=1).err
     assert ("4" in mirror.rows(), [*mirror.compare(5)["not_followed"]]) == (True, ['"public"."u"'])
     removed = mirror.run("remove", "--table", "u", "-o", "json")
+    assert removed.code == 1
     mirror.sql("\n".join(removed.json["advice"]))
     mirror.follow()
     assert mirror.published == {"t"}

@@ -151,7 +151,9 @@ def remove(
                 return await removal.remove_tables(client.ledger(ledger), dsn, table)
             return await removal.remove(client.ledger(ledger), dsn, slot)
 
-    session.printer().item(asyncio.run(removed()))
+    session.printer().item(result := asyncio.run(removed()))
+    if isinstance(advice := result.get("advice"), list):  # The table is still published.
+        raise NotReady(advice)
 
 
 async def _run(
