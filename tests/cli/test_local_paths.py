@@ -219,25 +219,21 @@ def test_a_mistyped_url_of_a_store_does_not_become_a_folder(call, error, place):
 
 
 @pytest.mark.parametrize("name", ["azure:daily", "file:nightly", "AZ:1"])
-def test_a_name_that_begins_like_a_url_is_a_folder_with_a_warning(here, name, caplog):
-    with pytest.raises(UsageError):
-        Place(name)
-    Repository(name, create=True)
-    folder_at(name)
-    assert os.listdir() == [name]
-    assert str(here / name) in caplog.text
+def test_a_name_that_begins_like_a_url_is_a_folder_only_if_it_exists(name):
+    with pytest.raises(RepositoryFailed):
+        Repository(name, create=True)
+    with pytest.raises(Invalid):
+        folder_at(name)
+    Repository(f"./{name}", create=True)
+    assert Place(name).path == Path(name).absolute()
 
 
-def test_an_existing_folder_opens_with_a_warning(here, alone, client_log, caplog):
-    with package.open(here / "s3:/bucket/books") as books:
-        books.create_table("fees")
-        books.put("fees", "k", {"amount": 120})
-        assert not client_log()
-        with package.open("s3://bucket/books") as again:
-            assert again.get("fees", "k").data == {"amount": 120}
-        assert str(here / "s3:/bucket/books") in caplog.text
-        assert "120" in alone("document", "get", "books", "fees", "k", "--local", "s3://bucket/books").out
-        books.close(wait=True)
+def test_a_folder_that_an_earlier_slip_has_made_does_not_stand_for_its_url(here):
+    (here / "s3:/bucket/books").mkdir(parents=True)
+    for url in ("s3://bucket/books", Path("s3://bucket/books")):
+        with pytest.raises(FolderUnusable):
+            package.open(url)
+    assert endpoint_of(here / "s3:/bucket/books") == (here / "s3:/bucket/books").as_uri()
 
 
 @pytest.mark.parametrize(
@@ -247,12 +243,15 @@ def test_an_existing_folder_opens_with_a_warning(here, alone, client_log, caplog
         *((each, False) for each in ("run-12:30", "2027-01-04T12:30:59", "./localhost:7400", "a:7400/b")),
     ],
 )
-def test_a_ledgers_folder_that_is_named_like_an_address_gets_a_warning(here, name, is_address, client_log):
+def test_a_new_folder_that_is_named_like_an_address_needs_its_absolute_path(here, name, is_address):
+    if is_address:
+        with pytest.raises(FolderUnusable):
+            endpoint_of(name)
+        assert endpoint_of(here / name) == (here / name).as_uri()
+        (here / name).mkdir()
     assert endpoint_of(name) == (here / name).as_uri()
-    assert len(client_log()) == is_address
 
 
-def test_a_dot_makes_any_name_local(stele, ledger, here, caplog):
+def test_a_dot_makes_any_name_local(stele, ledger, here):
     assert stele("audit", ledger, "--copy", "./s3:/copy").code == 0
     assert (here / "s3:/copy/journal.ndjson").exists()
-    assert "URL" not in caplog.text

@@ -16,7 +16,7 @@ from obstore.store import LocalStore, MemoryStore, ObjectStore
 from stele.backup.directory import StoredFile, delete_file, find_files, list_files, replace_file
 from stele.backup.errors import RepositoryFailed, RepositoryUnreachable
 from stele.backup.manifests import BACKUPS_FOLDER, FILES_FOLDER
-from stele.common.local_paths import BACKUP_SCHEMES, path_unless_url
+from stele.common.local_paths import path_unless_url
 from stele.common.object_store import (
     PATIENT_RETRIES,
     explain,
@@ -58,7 +58,7 @@ class Destination:
             raise RepositoryFailed(
                 f"{place!r} is not a valid backup location: give a directory, or s3://bucket/folder"
             )
-        self._is_local = path_unless_url(place, RepositoryFailed, BACKUP_SCHEMES) is not None
+        self._is_local = path_unless_url(place, RepositoryFailed) is not None
         try:
             self.store: ObjectStore
             if not self._is_local:

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import re
 from collections.abc import Callable
-from functools import lru_cache
 from pathlib import PurePath
 
 from stele.common.errors import UsageError
-
-_logger = logging.getLogger("stele")
 
 _URL = re.compile(r"\s*([A-Za-z][\w+.-]+:(?:[A-Za-z][\w+.-]*:)*)[/\\]")
 """Matches a URL, also after Path has folded its slashes. A single letter is a drive of Windows."""
@@ -23,19 +19,13 @@ _ADDRESS = r"\s*(?:[\w.-]+|\[[\dA-Fa-f:.]+\]):(?:[6-9]\d|\d{3,5})/?\s*"
 
 _ADDRESSES = re.compile(f"{_ADDRESS}(?:,{_ADDRESS})*")
 
-BACKUP_SCHEMES = ("s3:", "gs:", "az:", "http:", "https:")
-
 Refusal = Callable[[str], Exception]
 
 
 def local_path(
     path: str | os.PathLike[str], error: Refusal = UsageError, advice: str = "give a local path"
 ) -> str:
-    """Return the path of a local file or folder. Raises `error` if it is a URL.
-
-    A file or folder that already has such a name is accepted, with a warning in the log. Its path is returned
-    as an absolute path, so a later check accepts it.
-    """
+    """Return the path of a local file or folder. Raises `error` if it is a URL."""
     text = os.fsdecode(path)
     if url := _URL.match(text):
         # The rest of a URL may contain a password.
@@ -46,44 +36,29 @@ def local_path(
 
 
 def ledger_folder(path: str, error: Refusal, advice: str) -> str:
-    """As `local_path`. A name that a client would take for its endpoints gets a warning in the log."""
-    return _warned_of(path) if _ADDRESSES.fullmatch(path) else local_path(path, error, advice)
+    """As `local_path`, but also refuses a new folder whose name a client would take for its endpoints."""
+    if _ADDRESSES.fullmatch(path):
+        return _existing(path, error(f"{path} looks like an address: {advice}"))
+    return local_path(path, error, advice)
 
 
-def path_unless_url(
-    place: str | os.PathLike[str], error: Refusal = UsageError, schemes: tuple[str, ...] | None = None
-) -> str | None:
+def path_unless_url(place: str | os.PathLike[str], error: Refusal = UsageError) -> str | None:
     """For a place that may be a URL: return its local path, or None if it is a URL.
 
-    Raises `error` for a mistyped URL, unless a file or folder has that name. If `schemes` are given, a name
-    such as `azure:daily` with another scheme is a local path, with a warning in the log.
+    Raises `error` for a mistyped URL.
     """
     text = os.fsdecode(place)
     if "://" in text and not os.path.splitdrive(text)[0]:
         return None
-    if _URL.match(text) or (_SCHEME.match(text) if schemes is None else text.startswith(schemes)):
+    if _URL.match(text) or _SCHEME.match(text):
         refusal = f"{text} is not a valid URL: write :// after the scheme, or ./ before a folder"
         return _existing(text, error(refusal))
-    return _warned_of(text) if _SCHEME.match(text) else local_path(text, error)
+    return local_path(text, error)
 
 
 def _existing(text: str, refusal: Exception) -> str:
-    # Without two slashes, the text may name a new file in a folder such as `logs:`.
-    if not os.path.exists(text if "://" in text else PurePath(text).parts[0]):
+    """The absolute path of a doubtful name that an existing file or folder decides, as in `logs:/new`."""
+    is_url = "://" in text or (_URL.match(text) and _SCHEME.match(text))
+    if is_url or not os.path.exists(PurePath(text).parts[0]):
         raise refusal
-    return _warned_of(text)
-
-
-def _warned_of(text: str) -> str:
-    path = os.path.abspath(text)
-    _warn_once(path)
-    return path
-
-
-@lru_cache(maxsize=64)
-def _warn_once(path: str) -> None:
-    _logger.warning(
-        "warning: a path looks like a URL, but names the local %s, and nothing is stored at the URL. "
-        "Move it, or give its absolute path",
-        path,
-    )
+    return os.path.abspath(text)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from stele.common.child_process import module_command, module_environment
 from stele.common.files import sync_directory, write_private
-from stele.common.local_paths import BACKUP_SCHEMES, path_unless_url
+from stele.common.local_paths import path_unless_url
 from stele.local.folder import KEYS
 from stele.wire.errors import Invalid, SteleError
 
@@ -23,7 +23,7 @@ _logger = logging.getLogger("stele.backup")
 
 def back_up(folder: Path, place: str, *, with_keys: bool) -> str:
     """Store a backup in `place`, and return its id. Raises Invalid and SteleError."""
-    path = path_unless_url(place, Invalid, BACKUP_SCHEMES)
+    path = path_unless_url(place, Invalid)
     if with_keys and (path is None or _RECIPIENTS in os.environ):
         raise Invalid(
             "signing keys are not stored at a URL or beside encrypted backups: pass keys=False, and keep a "

@@ -27,7 +27,7 @@ def endpoint_of(folder: str | os.PathLike[str]) -> str:
     if not os.fspath(folder):
         raise FolderUnusable("the name of the ledger's folder is empty")
     advice = (
-        "give the path of the ledger's folder. For a cluster's address or a file:// URL, use "
+        "give the absolute path of the ledger's folder. For a cluster's address or a file:// URL, use "
         "stele.client.BlockingClient(url).ledger(name)"
     )
     path = ledger_folder(os.fsdecode(os.path.expanduser(folder)), FolderUnusable, advice)
