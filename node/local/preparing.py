@@ -15,6 +15,7 @@ from stele.common.drafts import is_draft
 from stele.common.files import write_private
 from stele.local import new_cluster_name
 from stele.local.folder import IDENTITY, KEYS, Identity, read_identity
+from stele.local.remembered import RememberedFolder
 from stele.wire.errors import FolderUnusable
 from storage.database import directory
 from storage.versions.format_upgrade import ONE_WAY_FORMATS, format_of
@@ -106,6 +107,7 @@ def _begin(new_ledger: str) -> Identity:
         raise FolderUnusable(f"{IDENTITY} is missing; add your copy of {KEYS}/ to the folder")
     if found := sorted(each for each in os.listdir() if not (each.startswith(_HARMLESS) or is_draft(each))):
         raise FolderUnusable(f"it has other files, such as {found[0]}; name a new or empty folder")
+    RememberedFolder(os.getcwd()).check_new()
     HERE.chmod(0o700)
     identity = Identity(new_cluster_name(), new_ledger)
     write_private(_UNFINISHED, msgspec.json.encode(identity))

@@ -23,6 +23,7 @@ from node.app import Node, run
 from node.config import Config
 from node.fatal import REBUILD_ADVICE
 from node.local.preparing import COSIGNER_KEY, HERE, LOG_KEY, finish, make_private, prepare
+from node.local.rollback import RollbackGuard
 from node.trust.keys.signing_keys import SigningKeyInvalid
 from stele.local.folder import (
     KEYS,
@@ -92,6 +93,9 @@ class LocalNode(Node):
                 await asyncio.sleep(POLL_S)
         if not self._identity.policy:
             finish(self._identity, policy)
+        await self.services.replica.read_barrier()
+        self._guard = RollbackGuard(self.services.store)
+        self.services.machine.on_applied(self._guard.save)
         self._http.answer = self._answer
         await self._accept_on(self._new_listener())
         self._background.start("users", self._watch())
@@ -126,6 +130,10 @@ class LocalNode(Node):
 
     async def _answer(self, request: Request) -> Response:
         self._check_store()
+        try:
+            self._guard.follow_rename()
+        except FolderUnusable as error:
+            self._on_fatal(error)  # The client starts another node, which tells it the reason.
         self._used_s = time.monotonic()
         return await self.services.answer(request)
 

@@ -11,12 +11,13 @@ from tests.commands import stele
 pytestmark = pytest.mark.system
 
 
-def test_an_export_with_lost_blocks_is_kept_and_imported_elsewhere(tmp_path):
+def test_an_export_with_lost_blocks_is_kept_and_imported_elsewhere(tmp_path, monkeypatch):
+    monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
     books, backups, restored, new = (tmp_path / name for name in ("books", "backups", "restored", "new"))
     early, late = tmp_path / "early.ndjson", tmp_path / "late.ndjson"
 
     def run(*words, code=Exit.OK):
-        done = stele(*words, STELE_STATE_DIR=tmp_path / "state")
+        done = stele(*words)
         assert done.code == code, done.err
         return done
 

@@ -69,13 +69,15 @@ MAKE_POLICY = "policy", "make", "books", "-o", "policy", "--local", "books"
 
 
 @pytest.mark.extended
-def test_a_folder_that_was_created_again_is_trusted(alone, folder):
+def test_a_folder_that_was_created_again_is_trusted(alone, folder, monkeypatch):
     create(folder, {"n": 1})
     succeeds(alone(*MAKE_POLICY))
     succeeds(alone(*READ))
     end_node(folder.parent)
     shutil.rmtree(folder)
-    create(folder, {"n": 2})
+    with monkeypatch.context() as elsewhere:
+        elsewhere.setenv("STELE_STATE_DIR", "of-another-user")
+        create(folder, {"n": 2})
     succeeds(alone(*advised("`stele (checkpoint forget .*?)`.* make its policy again", alone(*READ).err)))
     succeeds(alone(*MAKE_POLICY))
     assert succeeds(alone(*READ)).json["data"] == {"n": 2}

@@ -17,6 +17,7 @@ from stele import open as open_ledger
 from stele.audit import checkpoint_saving
 from stele.audit.checkpoint_place import CheckpointPlace
 from stele.client import BlockingClient
+from tests.advice.following import advised
 from tests.client.test_cosigned_answers import running_cluster
 from tests.commands import stele
 from tests.node.qldb.journals import use_account
@@ -161,7 +162,8 @@ def test_a_ledger_is_deleted_and_created_again(desk):
 
 
 @pytest.mark.extended
-def test_a_backup_of_a_local_ledger_is_restored(desk):
+def test_a_backup_of_a_local_ledger_is_restored(desk, monkeypatch):
+    monkeypatch.setenv("STELE_STATE_DIR", str(desk.variables["STELE_STATE_DIR"]))
     books, backups, restored = (desk.folder / name for name in ("books", "backups", "restored"))
     with open_ledger(books) as ledger:
         desk.save("--local", books)
@@ -220,7 +222,7 @@ def test_an_export_from_before_a_fork_is_covered_by_its_own_history(desk):
 
 
 @pytest.mark.usefixtures("node")
-def test_a_lost_newest_object_gets_a_warning_and_crlf_is_no_damage(desk):
+def test_a_lost_newest_object_is_damage_and_crlf_is_no_damage(desk):
     desk.save("books")
     desk.pay(1)
     desk.save("books")
@@ -228,8 +230,11 @@ def test_a_lost_newest_object_gets_a_warning_and_crlf_is_no_damage(desk):
     first.write_bytes(first.read_bytes().replace(b"\n", b"\r\n"))
     assert "object 1" not in desk.verify().err
     last.unlink()
-    assert "object 1" in desk.verify().err
-    assert "object 1" in desk.run("checkpoint", "save", desk.place).err
+    assert "object 1" in desk.verify(code=1).err
+    said = desk.run("checkpoint", "save", desk.place, "books", code=1).err
+    Path(*advised(r"on purpose, delete (\S+)\. ", said)).unlink()
+    assert desk.save("books") == {"books": "saved"}
+    desk.verify()
 
 
 @pytest.mark.usefixtures("node")
@@ -265,7 +270,8 @@ def test_a_failover_and_narrow_roles(desk):
         desk.save(code=7)
         desk.save("books")
         desk.place = desk.folder / "narrow"
-        assert desk.save() == {"books": "first"}
+        desk.save(code=7)
+        assert desk.save("books") == {"books": "unchanged"}
 
 
 def test_a_move_counts_once_the_target_has_proved_it(desk, node):
@@ -340,6 +346,7 @@ def test_the_requests_of_a_save_do_not_grow_with_earlier_checkpoints(desk, monke
 
     desk.save()
     few, last, place = requests(1), desk.newest(), CheckpointPlace(desk.place)
+    monkeypatch.setenv("STELE_STATE_DIR", str(desk.variables["STELE_STATE_DIR"]))
     for number in range(last.number + 1, 10_000):
         place.add(replace(last, number=number))
     assert requests(2) == requests(3) == few == [*["list_with_delimiter"] * 4, "get", "put"]
@@ -434,6 +441,7 @@ def test_the_example_verifier_reads_crlf_and_suspects_other_keys(desk):
     subprocess.run(command, check=True)
     with desk.serving("other"):
         desk.create()
+        (desk.folder / "export").unlink()
         desk.export("export")
     done = subprocess.run(command, check=False, capture_output=True)
     assert (done.returncode, b"change of keys" in done.stderr) == (6, True)

@@ -36,6 +36,10 @@ def read(folder, key="a", **options):
         return ledger.get("fees", key)
 
 
+def forget(folder):
+    assert command("checkpoint", "forget", "books", "--local", folder).code == 0
+
+
 def sockets():
     return list(Path(os.environ["STELE_SOCKET_DIR"]).iterdir())
 
@@ -118,6 +122,7 @@ def test_a_user_of_an_emptied_folder_does_not_write_into_its_next_ledger(books):
         subprocess.run(["rm", "-r", *books.iterdir()], check=True)
         with pytest.raises((FolderUnusable, OutcomeUnknown)):
             former.put("fees", "a", {})
+        forget(books)
         with stele.open(books) as ledger:
             with pytest.raises(FolderUnusable):
                 former.put("fees", "a", {})
@@ -236,12 +241,14 @@ def test_an_existing_folder_becomes_private(books):
     assert books.stat().st_mode & 0o777 == 0o700
 
 
-def test_the_advice_for_a_folder_that_was_created_again_works(books):
+def test_the_advice_for_a_folder_that_was_created_again_works(books, monkeypatch):
     receipt = "receipt", "get", "books", "fees", "a", "--local", books, "-o", "a.json"
     write(books)
     assert command(*receipt).code == 0
     shutil.rmtree(books)
-    write(books)
+    with monkeypatch.context() as elsewhere:
+        elsewhere.setenv("STELE_STATE_DIR", "of-another-user")
+        write(books)
     failed = command(*receipt)
     assert failed.code == 6
     assert command(*shlex.split(re.search("`stele (checkpoint .*?)`", failed.err)[1])).code == 0

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 import stele
+from tests.commands import stele as command
 from tests.local.processes import kill_node, wait_for_end
 
 pytestmark = pytest.mark.system
@@ -97,6 +98,7 @@ class History:
         self.folders.remove(folder)
         shutil.rmtree(folder.path)
         if not self.folders or self.random.random() < 0.5:
+            assert command("checkpoint", "forget", "any", "--local", folder.path).code == 0
             self.create(folder.path)
         while folder.users:
             self.send(folder, folder.users[0], count=1)

@@ -96,7 +96,8 @@ def test_a_downgrade_is_repeated_after_an_interruption(data_dir, monkeypatch, ca
     check_with_release(data_dir)
 
 
-def test_a_local_ledger_returns_to_the_release_and_is_converted_again(tmp_path):
+def test_a_local_ledger_returns_to_the_release_and_is_converted_again(tmp_path, monkeypatch):
+    monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
     folder = tmp_path / "books"
     with stele.open(folder) as ledger:
         ledger.create_table("cars")

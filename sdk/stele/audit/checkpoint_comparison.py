@@ -51,9 +51,8 @@ class Comparison:
     the journal. An export names its ledger in the first block.
     """
 
-    def __init__(self, place: CheckpointPlace, warn: Warn, ledger: str | None = None) -> None:
+    def __init__(self, place: CheckpointPlace, ledger: str | None = None) -> None:
         self._place, self._is_export = place, ledger is None
-        self._warn = warn
         self._tree = TreeBuilder()
         self._histories: defaultdict[int, _History] = defaultdict(_History)
         self._firsts: dict[int, Saved] = {}
@@ -87,7 +86,10 @@ class Comparison:
                 self._firsts.setdefault(saved.forks, saved)
                 row = saved.checkpoint.size, msgspec.json.encode(saved)
                 database.execute("INSERT INTO saved VALUES (?, ?)", row)
-            self._place.check_count(ledger, expected, remembered, self._warn)
+            try:
+                self._place.check_count(ledger, expected, remembered)
+            except PlaceDamaged as error:
+                self._damage = error
             for size, content in database.execute("SELECT * FROM saved ORDER BY size, rowid"):
                 yield size, msgspec.json.decode(content, type=Saved)
 

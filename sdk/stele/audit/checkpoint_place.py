@@ -16,10 +16,9 @@ from typing import Literal
 
 import msgspec
 
-from stele.client.trust.local_size import SizeFile
+from stele.audit.count_file import CountFile
 from stele.common.errors import InputError
 from stele.common.files import sync_directory, write_whole
-from stele.common.observer import Warn
 from stele.common.place import Place
 from stele.format.wording import plural
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint, parse_checkpoint_text
@@ -102,15 +101,17 @@ class CheckpointPlace(Place):
         found.sort(key=lambda each: (each.forks, each.checkpoint.size, each.acceptances))
         return [each for each in found if each.forks == found[-1].forks]
 
-    def check_count(self, ledger: str, count: int, remembered: int, warn: Warn) -> None:
-        """Warn if the `count` of saved checkpoints has dropped since this machine last saw it.
+    def check_count(self, ledger: str, count: int, remembered: int) -> None:
+        """Raise PlaceDamaged if the `count` of saved checkpoints has dropped since this machine last saw it.
 
         Get `remembered` from `remembered_count` before listing the checkpoints: other runs may add more.
         """
         if count < remembered:
-            warn(
-                f"warning: {self} had object {remembered - 1} of {ledger!r}, which is gone, so a rollback of "
-                "the ledger may pass unnoticed. Look for delete markers, an older copy or a missing mount"
+            raise PlaceDamaged(
+                self,
+                f"it had object {remembered - 1} of {ledger!r}, which is gone, so a rollback of the ledger "
+                "would pass unnoticed. Look for delete markers, an older copy or a missing mount. If you "
+                f"have emptied the place on purpose, delete {self._count_file(ledger).path}",
             )
         self._remember_count(ledger, count)
 
@@ -119,15 +120,15 @@ class CheckpointPlace(Place):
 
         Checkpoints are numbered from 0, so this is the highest number seen, plus one.
         """
-        return self._count_file(ledger).read()[1]
+        return self._count_file(ledger).read()
 
     def _remember_count(self, ledger: str, count: int) -> None:
         if count > self.remembered_count(ledger):
-            self._count_file(ledger).save("", count)  # Numbers go on when a ledger's id changes.
+            self._count_file(ledger).save(count)
 
-    def _count_file(self, ledger: str) -> SizeFile:
+    def _count_file(self, ledger: str) -> CountFile:
         location = str(self).rstrip("/") if self.path is None else os.path.realpath(self.path)
-        return SizeFile("places", f"{location}/{ledger}", ledger)
+        return CountFile(f"{location}/{ledger}")
 
     def paths(self, ledger: str) -> Iterator[tuple[int, str]]:
         """The number and path of each of a ledger's objects, in order."""

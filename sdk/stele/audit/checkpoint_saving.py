@@ -79,7 +79,7 @@ class Saver:
         remembered = self._place.remembered_count(name)
         # Read the place first: a simultaneous run may save a later checkpoint than this one will get.
         known = self._place.newest(name)
-        self._place.check_count(name, known[-1].number + 1 if known else 0, remembered, self._warn)
+        self._place.check_count(name, known[-1].number + 1 if known else 0, remembered)
         with self._connect(self._trust_after(known)) as client:
             try:
                 info = client.ledger(name).info()
@@ -108,7 +108,7 @@ class Saver:
         return self._trust or (TrustPolicy(known[-1].verifier_key) if known else TrustPolicy.on_first_use())
 
     def _fetch(self, ledger: BlockingLedger) -> Saved:
-        checkpoint = present_checkpoint(ledger, self._warn)
+        checkpoint = present_checkpoint(ledger)
         key = ledger.verifier_key()
         seal = ledger.block(checkpoint.size - 1, verify=True)["header"]
         return Saved(

@@ -14,10 +14,13 @@ from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.output import item_of
 from stele.cli.progress import TERMINAL
 from stele.client import SignedCheckpoint
+from stele.client.transport.local import user_of
+from stele.client.transport.route import is_folder
 from stele.client.trust.memory import state_path
 from stele.format.deprecation import moved
 from stele.format.wording import plural
 from stele.journal.exporting import export_journal
+from stele.local.remembered import RememberedFolder
 from stele.verify.merkle import verify_consistency, verify_inclusion
 
 BLOCK_COLUMNS = ("seq", "kind", "at", "revision_count", "tx")
@@ -83,7 +86,8 @@ def forget_checkpoint(ledger: str, /, *, connection: Connection = CONNECTION) ->
     """Forget the remembered checkpoints and key of a ledger.
 
     Use it after its cluster was replaced or restored from a backup. With --policy or --verifier-key, it also
-    forgets what was seen at other addresses.
+    forgets what was seen at other addresses. With --local, it also forgets the sizes of all ledgers of the
+    folder, so that the folder may be an older copy or a new one.
     """
     memory = connection.memory()
     # Errors advise --verifier-key, which must also work while STELE_POLICY is set.
@@ -93,6 +97,8 @@ def forget_checkpoint(ledger: str, /, *, connection: Connection = CONNECTION) ->
         trusts = [trust for each in (by_key, by_policy) if (trust := each.trust()) is not None]
         keys = {trust.key_of(ledger, pinned) for trust in trusts} or {None}
         forgotten = [memory.forget(client.endpoints, ledger, key) for key in keys]
+    if is_folder(endpoint := client.endpoints[0]):
+        forgotten.append(RememberedFolder(str(user_of(endpoint).path.resolve())).forget())
     if not any(forgotten):
         complain(f"no saved state for ledger {ledger!r} at {connection.endpoints} in {state_path()}")
         return Exit.NOT_FOUND
@@ -166,7 +172,8 @@ def export(
     ----------
     file
         File to write, atomically and for its owner only; .gz is compressed, as is .gz.age with
-        --recipient. By default standard output.
+        --recipient. It replaces an earlier export only if it contains that export. By default standard
+        output.
     from_seq
         The first block.
     to_seq

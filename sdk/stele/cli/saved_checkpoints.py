@@ -77,6 +77,12 @@ def save_checkpoints(
             if saved is not None:
                 row |= {"size": saved.checkpoint.size, "saved_at": saved.saved_at}
         session.printer().items(rows, _COLUMNS)
+        if not (ledgers or _sees_all_ledgers(client)):
+            complain(
+                "this token may not see every ledger, so some may be left out. Name the ledgers, or grant "
+                "the role auditor on the cluster"
+            )
+            codes.append(Exit.DENIED)
         if codes:
             return Exit.VERIFICATION_FAILED if Exit.VERIFICATION_FAILED in codes else codes[0]
         if ledgers:  # A report would hide that the job for all ledgers fails.
@@ -88,13 +94,12 @@ def save_checkpoints(
     return Exit.OK
 
 
-def _all_ledgers(client: BlockingClient, place: CheckpointPlace) -> set[str]:
+def _sees_all_ledgers(client: BlockingClient) -> bool:
     who = client.whoami()
-    if who.access_control and not any(each.ledger is None and each.role != "backup" for each in who.grants):
-        complain(
-            f"warning: {who.principal} may not see every ledger, so some may be left out. Name the ledgers, "
-            "or grant the role auditor on the cluster"
-        )
+    return not who.access_control or any(each.ledger is None and each.role != "backup" for each in who.grants)
+
+
+def _all_ledgers(client: BlockingClient, place: CheckpointPlace) -> set[str]:
     names = {info.name for info in client.ledgers()}
     names |= {name for name in place.ledgers() if name not in names and any(place.paths(name))}
     if not names:
@@ -110,10 +115,10 @@ def begin_comparison(place: str, ledger: str | None, session: Session) -> Compar
     """
     kept = CheckpointPlace(place)
     if ledger is None:
-        return Comparison(kept, complain)
+        return Comparison(kept)
     with session.open(first_use=True) as client:
         journal = client.ledger(ledger)
-        comparison = Comparison(kept, complain, ledger)
+        comparison = Comparison(kept, ledger)
         try:
             journal.info()
             session.trusted_key(client, ledger)

@@ -6,7 +6,7 @@ import asyncio
 import os
 import re
 import time
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Generator, Iterable
 from typing import TYPE_CHECKING, Any, Self, TypedDict, Unpack, cast
 
 from stele.client.blocking import BlockingLedger
@@ -16,7 +16,6 @@ from stele.client.ledger import Ledger
 from stele.client.limits import TIMEOUT_S_DEFAULT
 from stele.client.transport.http import Request, Transport
 from stele.client.transport.local import endpoint_of, user_of
-from stele.client.trust.local_size import RememberedSize
 from stele.client.trust.memory import CheckpointMemory, InProcessMemory
 from stele.client.trust.policy import TrustPolicy
 from stele.format.errors import InvalidName
@@ -105,18 +104,11 @@ class BlockingLocalLedger(BlockingLedger):
 
 
 class _LocalTransport(Transport):
-    """A local ledger's transport. Calls `on_close` however the ledger is closed, even at program exit."""
-
-    on_close: Callable[[], None] | None = None
+    """A local ledger's transport, which exposes the user of its folder."""
 
     def __init__(self, endpoint: str, timeout_s: float) -> None:
         self.user = user_of(endpoint)
         super().__init__([endpoint], timeout_s=timeout_s, headers=None, folder=self.user)
-
-    async def close(self) -> None:
-        if self.on_close is not None:
-            self.on_close()
-        await super().close()
 
 
 class Opening:
@@ -151,26 +143,19 @@ class Opening:
             raise Invalid(str(error)) from error
         preparing = self._user.prepare(first, convert=options.get("convert", False))
         identity = await cast("ConversionWait", self.transport.conversion).during(preparing)
-        opened = name or identity.ledger
-        remembered = RememberedSize(self._user.path, opened)
-        written_seqs: dict[str, int] = {}
         ledger = LocalLedger(
             self.transport,
-            opened,
+            name or identity.ledger,
             TrustPolicy.of(options.get("trust") or TrustPolicy.parse(identity.policy)),
             options.get("memory") or InProcessMemory(),
-            written_seqs,
+            {},
             options.get("signer"),
             typed=options.get("typed", True),
         )
         try:
-            info = await ledger.info()
+            await ledger.info()
         except NotFound:
             await self.transport.call(Request("PUT", ledger.path, body=b"{}"))
-            info = await ledger.info()
-        remembered.note_opened(info.id, info.size)
-        # Asking for the size at the end could start a node.
-        self.transport.on_close = lambda: remembered.note_closed(written_seqs.get(opened, -1) + 1)
         return ledger
 
 

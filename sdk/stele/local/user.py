@@ -14,9 +14,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
+from stele.client.trust.memory import state_path
 from stele.common.child_process import module_command
 from stele.common.sockets import OutgoingSocket
 from stele.local import folder as files
+from stele.local.remembered import RememberedFolder
 from stele.wire.errors import FolderUnusable
 
 _STARTS_MAX = 3
@@ -95,6 +97,8 @@ class FolderUser:
     async def prepare(self, new_ledger: str, *, convert: bool) -> files.Identity:
         """Create the folder and start its server if necessary. Returns the folder's identity record."""
         with self._explained():
+            if not self.path.exists():  # The node would refuse too, but leave an empty folder in the way.
+                RememberedFolder(str(self.path.resolve())).check_new()
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
             if convert or files.read_identity(self._opened()) is None:
                 await self._start(new_ledger, convert)
@@ -216,6 +220,7 @@ async def _report_of(command: list[str], folder: int, output: int) -> bytes | No
 def _launch(command: list[str], folder: int, report: socket.socket, output: int) -> subprocess.Popen[bytes]:
     # The node serves other programs too, so this program's service manager and tracing are not for it.
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "NOTIFY_SOCKET"))}
+    environment["STELE_STATE_DIR"] = str(state_path().parent.absolute())  # The node changes its directory.
     places = [Path(each).absolute() for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
     own = Path(__file__).parents[2]
     if str(own) not in (*site.getsitepackages(), site.getusersitepackages()):

@@ -41,7 +41,8 @@ def test_a_restarted_node_repeats_no_scan(tmp_path, monkeypatch):
 
 
 @pytest.mark.system
-def test_a_local_ledger_saves_its_surveys(tmp_path):
+def test_a_local_ledger_saves_its_surveys(tmp_path, monkeypatch):
+    monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
     with stele.open(tmp_path / "books") as ledger:
         ledger.create_table("cars")
         ledger.query("CREATE INDEX by_n ON cars (n)")
