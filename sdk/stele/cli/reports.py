@@ -309,7 +309,7 @@ def _journal(
 ) -> JournalReport:
     ledger = client.ledger(name)
     try:
-        checkpoint = present_checkpoint(ledger, complain)
+        checkpoint = present_checkpoint(ledger)
         log = parse_key(ledger.verifier_key())
     except VerificationFailed as error:
         return JournalReport(ledger=name, fault=str(error))

@@ -11,12 +11,12 @@ from itertools import islice, zip_longest
 
 import msgspec
 
-from stele.client import BlockingLedger, SignedCheckpoint, TrustPolicy, Unavailable
+from stele.client import BlockingLedger, SignedCheckpoint, TrustPolicy
 from stele.client.journal.export import ExportHead
 from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
 from stele.common.errors import InputError
-from stele.common.observer import LOGGING, Meter, Observer, Warn, log_warning
+from stele.common.observer import LOGGING, Meter, Observer
 from stele.common.temporary_database import TemporaryFileFailed
 from stele.encryption import Identities
 from stele.journal.index_workers import IndexWorkers
@@ -39,15 +39,12 @@ OnBlock = Callable[[bytes], None]
 """Callback for each block's JSON line. Do not trust the blocks until the whole journal has been verified."""
 
 
-def present_checkpoint(ledger: BlockingLedger, warn: Warn = log_warning) -> SignedCheckpoint:
-    """The newest checkpoint, once it covers all acknowledged writes. Warns if they cannot be sealed."""
+def present_checkpoint(ledger: BlockingLedger) -> SignedCheckpoint:
+    """The newest checkpoint, once it covers all acknowledged writes. Raises Unavailable without a seal."""
     size, checkpoint = ledger.info().size, ledger.checkpoint()
     if checkpoint.size >= size:
         return checkpoint
-    try:
-        ledger.block(size - 1, verify=True)  # Its proof waits for a seal.
-    except Unavailable as error:
-        warn(f"warning: the last {size - checkpoint.size} blocks are not sealed, and left out: {error}")
+    ledger.block(size - 1, verify=True)  # Its proof waits for a seal.
     return ledger.checkpoint()
 
 
@@ -66,7 +63,7 @@ def verify_journal(
 def _verified(
     journal: BlockingLedger, observer: Observer, workers: IndexWorkers, on_block: OnBlock | None
 ) -> ExportReport:
-    checkpoint = present_checkpoint(journal, observer.warn)  # Raises unless it extends the one remembered.
+    checkpoint = present_checkpoint(journal)  # Raises unless it extends the one remembered.
     key = parse_key(journal.verifier_key())  # Read after it, because the checkpoint may update the policy.
     lines = journal.export(0, checkpoint.size)
     first = next(lines, b"")

@@ -298,7 +298,7 @@ class _Rotation:
     def _end(self, period: Period) -> None:
         ledger = self._client.ledger(period.name)
         info = ledger.info()
-        present_checkpoint(ledger, self._observer.warn)
+        present_checkpoint(ledger)
         voters = sum(member.voter for member in self._client.cluster(of=period.name).members)
         checkpoint = ledger.checkpoint(cosignatures=voters // 2 + 1)
         if info.id != period.ledger_id or is_open(info) or checkpoint.size < info.size:
