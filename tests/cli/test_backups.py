@@ -570,15 +570,3 @@ def test_an_export_replaces_the_target_of_a_link(stele: Stele, ledger: str, tmp_
     assert stele("export", ledger, "-o", link).code == 0
     assert link.is_symlink()
     assert ledger in target.read_text()
-
-
-def test_an_export_warns_if_it_replaces_other_blocks(stele: Stele, ledger: str, tmp_path: Path) -> None:
-    def warns(*arguments: object) -> bool:
-        done = stele("export", *arguments, "-o", tmp_path / "export.gz")
-        assert done.code == 0
-        return "warning" in done.err
-
-    assert not warns(ledger)
-    assert not warns(ledger)
-    assert warns(ledger, "--to", 1)
-    assert warns("$system")

@@ -11,7 +11,7 @@ import os
 import shutil
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from contextlib import ExitStack, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from itertools import chain, islice
 from pathlib import Path
 from tempfile import TemporaryDirectory, TemporaryFile
@@ -31,10 +31,10 @@ from stele.encryption import Identities, Recipients
 from stele.encryption.keys import temporary_keys
 from stele.encryption.streams import decrypting, encrypting
 from stele.format.wording import plural
+from stele.journal.former_export import FormerExport
 from stele.load.sources import opened
 from stele.verify import shape
 from stele.verify.erasures import is_named
-from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
 _EXPORT_MODE = 0o600
 """The file mode of an export: owner only, because other users must not read its contents."""
@@ -58,13 +58,15 @@ def export_journal(
     """Export as `stele export` does, proved if the client has a trust policy.
 
     `recipients` are public keys to encrypt for. Returns the number of revisions that lack their contents.
-    Raises Unavailable if concurrent erasures made the file unfit for import, InputError, VerificationFailed.
+    Raises InputError if `file` is an export that the new one does not contain, Unavailable if concurrent
+    erasures made the file unfit for import, and VerificationFailed.
     """
     file, keys = local_path(file, InputError), Recipients.parse(recipients)
     if file.endswith(".age") and not keys:
-        observer.warn(f"warning: despite its name, {file} is not encrypted: give --recipient")
+        raise InputError(f"{file} is named like an encrypted file: give --recipient, or another name")
     with _staged(file) as draft:
-        withheld, end_seq = _write(journal, draft, from_seq, to_seq, keys, observer, replaces=file)
+        with closing(FormerExport(file)) as former:
+            withheld, end_seq = _write(journal, draft, from_seq, to_seq, keys, observer, former)
         if withheld and (from_seq, to_seq) == (0, None) and draft != file:
             if not keys:
                 withheld, end_seq = _extend(journal, draft, withheld, end_seq, keys, Identities())
@@ -76,6 +78,8 @@ def export_journal(
                 f"the export cannot be imported, because an erasure removed {plural(withheld, 'revision')} "
                 "while it ran: repeat it. A whole export with -o FILE includes such erasures"
             )
+        if withheld:
+            former.check_contents()
     return withheld
 
 
@@ -105,7 +109,7 @@ def _write(
     to_seq: int | None,
     recipients: Recipients,
     observer: Observer,
-    replaces: str = "-",
+    former: FormerExport | None = None,
 ) -> tuple[int, int]:
     """Write blocks to a file. Return (number of revisions with content withheld, next block number)."""
     withheld = 0
@@ -113,31 +117,17 @@ def _write(
         lines = journal.export(from_seq, to_seq, verify=journal.verifies)
         first = next(lines)
         head = ExportHead.parse(first)
-        _warn_of_lost_blocks(replaces, head, observer)
+        if former is not None:
+            former.check_range(head)
         out.write(first + b"\n")
         with observer.progress("exporting", "blocks", total=head.to_seq - head.from_seq) as bar:
             for number, line in enumerate(lines, start=1):
                 out.write(line + b"\n")
+                if former is not None:
+                    former.compare(head.from_seq + number - 1, line)
                 withheld += withheld_in(line, head.to_seq)
                 bar.update(number, completed=number)
     return withheld, head.to_seq
-
-
-def _warn_of_lost_blocks(file: str, head: ExportHead, observer: Observer) -> None:
-    """Warn if `file` is an export with blocks that its replacement lacks, as after a restore."""
-    if file == "-" or is_special(Path(file)) or not Path(file).is_file():
-        return
-    try:
-        with opened(file) as source:
-            former = ExportHead.parse(source.unpacked.readline(EXPORT_LINE_SIZE_BYTES_MAX))
-    except (InputError, ServerFailed):  # The file is encrypted, or is not an export.
-        return
-    if former.ledger != head.ledger or former.from_seq < head.from_seq or former.to_seq > head.to_seq:
-        observer.warn(
-            f"warning: replacing {file}, which has blocks {former.from_seq} to {former.to_seq - 1} of "
-            f"{former.name!r} ({former.ledger}), with an export that lacks some of them. Give each export "
-            "its own name to keep both"
-        )
 
 
 def _repeat_encrypted(
