@@ -5,10 +5,9 @@ The auditor trusts only its own copy and the signatures that its policy demands.
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, aclosing, suppress
 from dataclasses import dataclass
-from functools import reduce
 from hashlib import sha256
 from itertools import chain, islice
 from time import monotonic
@@ -16,6 +15,7 @@ from typing import Literal
 
 import msgspec
 
+from stele.audit.erased_contents import ErasedContents
 from stele.audit.journal_copy import CopyDamaged, Incoming, JournalCopy, current_week
 from stele.audit.saved_numbers import restore_store, save_store
 from stele.audit.saved_trees import SavedTrees
@@ -132,7 +132,8 @@ class Auditor:
             defers_seals=True,
         )
         self._chain.withheld_places = WithheldPlaces(self._store)
-        self._offset_bytes, self._digest = self._copy.begin_bytes, b""
+        self._erased = ErasedContents(self._copy, self._store)
+        self._offset_bytes, self._digest = self._copy.begin_bytes, _digest_of(())
         self._mark: Mark | None = None
         self._save_after(_SAVE_EVERY_S)
         if summary is not None:
@@ -167,7 +168,7 @@ class Auditor:
         size = self._chain.next_seq
         try:
             with self._checking_copy():
-                _compare_digest(size, self._digest, reduce(_chained, self._reread(0, size), b""))
+                _compare_digest(size, self._digest, _digest_of(self._reread(0, size)))
         except Mismatch as error:
             raise VerificationFailed(str(error)) from error
 
@@ -232,7 +233,7 @@ class Auditor:
             at = summary.head.mark
             if self._copy.size_bytes < at.offset_bytes:
                 return None  # The checkpoint decides whether blocks are missing.
-            _compare_digest(at.size, at.digest, reduce(_chained, islice(self._copy.blocks(), at.size), b""))
+            _compare_digest(at.size, at.digest, _digest_of(islice(self._copy.blocks(), at.size)))
         return summary
 
     def _resume(self, summary: Summary) -> bool:
@@ -244,8 +245,8 @@ class Auditor:
             self._incoming = self._copy.incoming(summary.incoming_bytes)
         size = self._chain.next_seq
         lines = self._reread(0, size + 1)
-        digest, seal = reduce(_chained, islice(lines, size), b""), next(lines, b"")
-        if _chained(digest, seal) != summary.digest:
+        digest, seal = _digest_of(islice(lines, size)), next(lines, b"")
+        if _toggled(digest, size, seal) != summary.lines_digest:
             raise StateDamaged("the blocks of an interrupted run are missing or damaged")
         if self._incoming is not None:
             self._append(seal)
@@ -257,13 +258,14 @@ class Auditor:
         return islice(chain(self._copy.blocks(), incoming), from_seq, to_seq)
 
     def _append(self, line: bytes) -> None:
-        seals = self._chain.seals
+        seq, seals, awaited = self._chain.next_seq, self._chain.seals, self._chain.erasures.awaited
         self._mark = None
         before = mark(self._chain, self._offset_bytes, self._digest) if b'"seal"' in line else None
         self._chain.append(line)
         if self._chain.seals > seals:
             self._mark = before
-        self._digest = _chained(self._digest, line)
+        self._erased.note(line, awaited - self._chain.erasures.awaited)
+        self._digest = _toggled(self._digest, seq, line)
         self._offset_bytes += len(line) + 1
 
     def _save_after(self, interval_s: float) -> None:
@@ -286,7 +288,7 @@ class Auditor:
             head=head_of(self._chain, self._mark),
             store=save_store(self._store, self._copy.state),
             trees=trees,
-            digest=self._digest,
+            lines_digest=self._digest,
             stamp=self._copy.stamp,
             copy_bytes=self._copy.size_bytes,
             incoming_bytes=max(0, self._offset_bytes - self._copy.size_bytes),
@@ -295,20 +297,34 @@ class Auditor:
         self._copy.delete_replay()
 
     def keep(self) -> None:
-        """Save the verification state, so that the next audit can resume from it.
+        """Remove erased contents from the copy, and save the state from which the next audit resumes.
 
         Does nothing without a new checkpoint since the last save, or while verified blocks are not yet in the
         journal copy.
         """
         if self._is_replayed and self._incoming is None and self._mark is not None:
             try:
+                self._remove_erased()
                 self._save()
                 self._trees.restore(self._chain)  # A run that follows for months must check its rows too.
             except StateDamaged as error:
                 self._rebuild(error, None)
+                self._remove_erased()
                 self._save()
+            self._copy.end_overwrites()
             self._mark = None
             self._save_after(_SAVE_EVERY_S)
+
+    def _remove_erased(self) -> None:
+        if self._chain.history is not None:
+            with self._checking_copy():
+                self._erased.remove(self._chain.history, self._replace_line)
+
+    def _replace_line(self, seq: int, former: bytes, new: bytes) -> None:
+        self._digest = _toggled(_toggled(self._digest, seq, former), seq, new)
+        if self._mark is not None:
+            digest = _toggled(_toggled(self._mark.digest, seq, former), seq, new)
+            self._mark = msgspec.structs.replace(self._mark, digest=digest)
 
     async def follow_once(self, progress: Progress | None = None) -> AuditReport:
         """Download and verify the journal's new blocks, and add them to the local copy.
@@ -333,6 +349,8 @@ class Auditor:
         for _ in range(_ROUNDS_MAX):
             if not await self._catch_up(progress):
                 break
+        if self._erased.is_due:
+            self.keep()
         erased_late = sum(seq < self._chain.next_seq for seq in self._copy.late_erasures())
         return AuditReport(
             ledger=self._ledger.name,
@@ -494,12 +512,19 @@ class _Signed:
         return None if self.note is None else self._opened(self.note)
 
 
-def _chained(digest: bytes, line: bytes) -> bytes:
-    """Extend the running digest of the journal copy by one block's line.
+def _toggled(digest: bytes, seq: int, line: bytes) -> bytes:
+    """Add a block's line to the digest of the journal copy, or take the line out again.
 
-    Unlike a file's hash, this digest can be continued by a later run.
+    Unlike a file's hash, this digest can be continued by a later run, and can follow a change of one line.
     """
-    return sha256(digest + line).digest()
+    return (int.from_bytes(digest) ^ int.from_bytes(sha256(b"%d %b" % (seq, line)).digest())).to_bytes(32)
+
+
+def _digest_of(lines: Iterable[bytes]) -> bytes:
+    digest = bytes(32)
+    for seq, line in enumerate(lines):
+        digest = _toggled(digest, seq, line)
+    return digest
 
 
 def _compare_digest(size: int, expected: bytes, found: bytes) -> None:

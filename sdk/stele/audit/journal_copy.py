@@ -3,9 +3,9 @@
 `journal.ndjson` has a line that names the ledger, then one block per line, as exported. Blocks are added only
 after they were checked against a signed checkpoint, which is then saved in `checkpoint.note`. `state.sqlite`
 is the saved state of the verification; versions up to 0.4.0 write `replay.state` instead.
-`late-erasures.json` names the proved
-erasure block of each content that was erased while it was copied. Data that contradicts a checkpoint is kept
-in the same directory as evidence. New files have mode 0600, because blocks can have contents.
+`late-erasures.json` names the proved erasure block of each content that was erased while it was copied.
+`overwrites` is the write-ahead log of lines that lose erased contents. Data that contradicts a checkpoint is
+kept in the same directory as evidence. New files have mode 0600, because blocks can have contents.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ import os
 import shutil
 import time
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import msgspec
 
@@ -51,6 +51,21 @@ class CopyHead(msgspec.Struct, forbid_unknown_fields=True):
     origin: str
 
 
+class Overwrite(NamedTuple):
+    """A block's new line, which is as long as the line at this offset of the copy."""
+
+    offset_bytes: int
+    line: bytes
+
+
+class _Header(msgspec.Struct):
+    seq: int
+
+
+class _Numbered(msgspec.Struct):
+    header: _Header
+
+
 class JournalCopy:
     """An auditor's local directory with a journal's blocks, checkpoint and audit state."""
 
@@ -68,6 +83,7 @@ class JournalCopy:
         self._replay = directory / "replay.state"
         self.state = StateFile(directory / "state.sqlite")
         self._late = directory / "late-erasures.json"
+        self._overwrites = directory / "overwrites"
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._lock = lock_file(directory / "lock")
@@ -78,6 +94,7 @@ class JournalCopy:
             self._head_line = self._check_head(head)
             self._begin_bytes = len(self._head_line)
             self._cut_torn_line()
+            self._redo_overwrites()
             self.stamp: str | None = self._stamp()
             """A fingerprint that changes weekly, and with the journal file. None after a foreign write."""
         except BlockingIOError as error:
@@ -123,6 +140,55 @@ class JournalCopy:
     def blocks(self, offset_bytes: int | None = None) -> Iterator[bytes]:
         """The blocks of the copy, in order. `offset_bytes` must be the start of a block."""
         return _lines(self._journal, self._begin_bytes if offset_bytes is None else offset_bytes)
+
+    def find(self, seq: int) -> tuple[int, bytes]:
+        """The offset and the line of a block, by binary search. Raises CopyDamaged."""
+        low, high = self._begin_bytes, self.size_bytes
+        with self._journal.open("rb") as file, suppress(msgspec.DecodeError, UnicodeDecodeError):
+            while low < high:
+                file.seek((middle := (low + high) // 2) - 1)
+                start = middle - 1 + len(file.readline(EXPORT_LINE_SIZE_BYTES_MAX + 2))
+                line = file.readline(EXPORT_LINE_SIZE_BYTES_MAX + 2) if start < high else b""
+                found = msgspec.json.decode(line, type=_Numbered).header.seq if line else seq + 1
+                if found == seq:
+                    return start, line.removesuffix(b"\n")
+                low, high = (start + len(line), high) if found < seq else (low, middle)
+        raise CopyDamaged(f"{self._journal} has lost block {seq}: run the audit with --from-start")
+
+    def overwrite(self, overwrites: Sequence[Overwrite]) -> None:
+        """Replace lines in place. Call `end_overwrites` once the saved state fits the new lines."""
+        with _writing(self._journal):
+            is_untouched = self.stamp == self._stamp()
+            write_private(self._overwrites, msgspec.msgpack.encode(overwrites))
+            self._write_in_place(overwrites)
+            self.stamp = self._stamp() if is_untouched else None
+
+    def end_overwrites(self) -> None:
+        self._overwrites.unlink(missing_ok=True)
+
+    def _redo_overwrites(self) -> None:
+        """Complete the lines that a crash may have torn, and drop the state that may predate them."""
+        if not self._overwrites.exists():
+            return
+        try:
+            overwrites = msgspec.msgpack.decode(self._overwrites.read_bytes(), type=list[Overwrite])
+        except msgspec.DecodeError as error:
+            raise CopyDamaged(
+                f"{self._overwrites} is damaged: move it away, and run the audit with --from-start"
+            ) from error
+        # The copy may have been truncated or deleted since.
+        self._write_in_place([each for each in overwrites if each.offset_bytes < self.size_bytes])
+        self.state.delete()
+        self.delete_replay()
+        self.end_overwrites()
+
+    def _write_in_place(self, overwrites: Sequence[Overwrite]) -> None:
+        with self._journal.open("rb+") as file:
+            for offset_bytes, line in overwrites:
+                file.seek(offset_bytes)
+                file.write(line)
+            file.flush()
+            os.fsync(file.fileno())
 
     @property
     def begin_bytes(self) -> int:

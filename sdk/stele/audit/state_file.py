@@ -57,8 +57,8 @@ class Summary(msgspec.Struct, frozen=True):
 
     head: Head
     store: StoreSummary
-    digest: bytes
-    """The running hash of all audited blocks, up to and including the block at which the state was saved."""
+    lines_digest: bytes
+    """The digest of all audited blocks, up to and including the block at which the state was saved."""
     stamp: str | None
     """The journal file's fingerprint (`JournalCopy.stamp`)."""
     copy_bytes: int

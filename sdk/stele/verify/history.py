@@ -51,6 +51,10 @@ class History:
     def has_keys(self, table: str) -> bool:
         return table in self._newest
 
+    def newest_seq(self, table: str, key: str) -> int:
+        """The block of the newest revision of a key that was written."""
+        return self._newest[table][key][1]
+
     def newest_put(self, table: str, key: str) -> tuple[int, int] | None:
         """The version and block of a key's newest revision; None unless it is a put."""
         if (found := self._find(table, key)) is None:
