@@ -26,6 +26,7 @@ from node.trust.keys.signing_keys import CosignerKeys
 from node.upkeep.expiry_pause import PAUSES_TABLE, WHOLE_CLUSTER, pausing
 from node.upkeep.membership import probe_members, with_addresses
 from node.upkeep.restored import note_unstarted, rejoin_if_restored
+from node.upkeep.restored_indexes import rebuild_unique_indexes
 from node.upkeep.retention_expiry import check_time
 from node.upkeep.store_watch import check_store_not_lost
 from stele.backup.mark import RESTORE_MARK
@@ -165,6 +166,8 @@ def recover(
     fault = check() if is_copy or rebuilt is not None else None
     if fault is not None:
         raise NotRecovered(f"the data is damaged: {fault}")
+    if (data_dir / directory.STORE / RESTORE_MARK).exists():
+        rebuild_unique_indexes(data_dir)
     store = Store.open(data_dir, ignore_mark=True)
     try:
         if is_copy:

@@ -16,6 +16,7 @@ from consensus.raft.recovery import members_of
 from consensus.wire.probe import Presence
 from node.config import Config
 from node.upkeep.membership import probe_members, with_addresses
+from node.upkeep.restored_indexes import rebuild_unique_indexes
 from stele.backup.mark import RESTORE_MARK
 from storage.database import directory
 from storage.errors import RecoveryNeeded
@@ -53,17 +54,21 @@ def forget_restore(data_dir: Path) -> None:
 def rejoin_if_restored(config: Config, progress: Progress) -> None:
     """Move a restored database aside if the node's cluster still runs, so that the node rejoins empty.
 
-    Does nothing in a one-node cluster. Raises RecoveryNeeded, other StorageError, LogCorrupt and OSError.
+    The node of a one-node cluster keeps the database, and rebuilds unique indexes that are not ready. Raises
+    RecoveryNeeded, other StorageError, LogCorrupt and OSError.
     """
     data_dir = config.data_dir
-    if not note_unstarted(data_dir):
+    if not (data_dir / directory.STORE / RESTORE_MARK).exists():
         return
+    is_unstarted = note_unstarted(data_dir)
     with closing(Store.open(data_dir, progress=progress, ignore_mark=True)) as store:
         members, keys = members_of(store.raft_rows), store.checkpoints.cosigner_keys()
     if keys is not None and not keys.startswith(f"{config.cluster}/{config.node_id}+"):
         return  # The start refuses the data of another node.
     others = _other_nodes(config, members)
     if not others:
+        rebuild_unique_indexes(data_dir)
+    if not (others and is_unstarted):
         return
     voters = [each for each in others if each.voter]
     if not voters:
