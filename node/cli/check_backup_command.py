@@ -24,7 +24,7 @@ from node.restore.verifier import VerifierLost
 from stele.backup.chains import Source, choose, newest_of
 from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten
-from stele.cli.archives import archive_in
+from stele.cli.archives import required_archive
 from stele.cli.encryption import IdentityFiles
 from stele.cli.process import EXIT_BY_SIGNAL
 from stele.encryption import EncryptionError, Identities
@@ -42,6 +42,7 @@ def check_backup(
     *,
     policy: Annotated[tuple[Path, ...], Parameter(negative="", env_var="STELE_POLICY")] = (),
     backup: str | None = None,
+    without_archive: Annotated[bool, Parameter(negative="")] = False,
     identity: IdentityFiles = (),
     temp_dir: Path | None = None,
     rehearsals: Path | None = None,
@@ -63,6 +64,8 @@ def check_backup(
         cluster. May be repeated, as for the policies from before and after a recovery.
     backup
         The id of a backup or base, from stele backup list; by default the most complete of each.
+    without_archive
+        Leave out the archive, as for credentials that may not read it.
     temp_dir
         Where to create the temporary folder, which gets the whole database in plaintext. By default TMPDIR
         or /tmp.
@@ -87,7 +90,7 @@ def check_backup(
             private_folder(temp_dir, "stele-check-backup-") as folder,
             show_progress() as show,
         ):
-            for find in _sources(Repository(place, is_patient=True), backup):
+            for find in _sources(Repository(place, is_patient=True), backup, without_archive):
                 reports.append(report := Report())
                 try:
                     source = find(report.warnings.append)
@@ -136,9 +139,11 @@ def _recorder(path: Path | None, place: str) -> Iterator[Callable[[Rehearsal], N
         yield record
 
 
-def _sources(repository: Repository, backup: str | None) -> list[Callable[[Callable[[str], None]], Source]]:
+def _sources(
+    repository: Repository, backup: str | None, without_archive: bool
+) -> list[Callable[[Callable[[str], None]], Source]]:
     """What to check: the named backup or base, or else the newest backup and the archive."""
-    archive = archive_in(repository)
+    archive = required_archive(repository, backup, is_skipped=without_archive)
     if backup is not None or archive is None:
         return [partial(choose, repository, archive, backup, None)]
     beside = [partial(choose, repository, None, None, None)] if repository.manifests() else []

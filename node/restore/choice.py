@@ -13,7 +13,6 @@ from node.trust.keys.signing_keys import load_log_keys
 from node.upkeep.recovery import NotRecovered
 from stele.backup.archive import Archive
 from stele.backup.chains import Source, choose, reach_of, read_chains
-from stele.backup.histories import histories_of
 from stele.backup.repository import Backup, BackupInvalid, Repository, RepositoryFailed
 from stele.format.times import format_time
 from stele.verify.key_history import KeyHistory
@@ -40,8 +39,6 @@ def chosen(
             f"{error}. A backup that --backup names needs no access to archive/"
         ) from error
     source = choose(repository, archive, backup, until_us, warn)
-    if source.archive is None and backup is None:
-        _check_one_history(repository, source.backup, warn)
     if source.backup.cluster != settings.cluster:
         raise NotRecovered(
             f"cluster: the data is of cluster {source.backup.cluster}, not {settings.cluster}: set that name"
@@ -94,17 +91,3 @@ def check_policies_early(source: Source, policies: Sequence[TrustPolicy]) -> Non
             f"the data is of cluster {source.backup.cluster}, but the policies are for "
             f"{', '.join(sorted(clusters))}: give --policy with that cluster's trust policy"
         )
-
-
-def _check_one_history(repository: Repository, chosen: Backup, warn: Callable[[str], None]) -> None:
-    """Raise RepositoryFailed if a backup has diverged from `chosen`, unless that was recovered from it."""
-    ends = [each[-1] for each in histories_of(repository.outlines(), repository.lineages())]
-    others = [each for each in ends if each.id != chosen.id]
-    if any(not set(each.recoveries) < set(chosen.recoveries) for each in others):
-        names = ", ".join(f"{each.id} of {each.node}" for each in ends)
-        raise RepositoryFailed(
-            f"{repository.place} holds histories that may have diverged, as after a restore or a rehearsal. "
-            f"They end with {names}: choose one with --backup"
-        )
-    for each in others:
-        warn(f"the backup {each.id} is from before a recovery, and may have writes that the recovery lost")

@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from unittest.mock import Mock, patch
 
 import pytest
@@ -14,7 +15,7 @@ from node.restore import stored_journals
 from stele.backup import follow
 from stele.backup.archive import SegmentName
 from stele.backup.chains import Base, Chain, history_ends
-from stele.backup.repository import ChainLink
+from stele.backup.repository import ChainLink, Repository
 from stele.cli import archives, backups
 from stele.format.times import datetime_of, format_time
 from tests.advice.following import advised
@@ -305,7 +306,7 @@ def test_check_backup_checks_both_the_archive_and_the_newest_backup(site):
 
 
 @pytest.mark.parametrize("kind", ["file", "link", "folder", "denied"])
-def test_the_commands_on_backups_need_no_archive(site, monkeypatch, kind):
+def test_only_commands_that_answer_for_the_archive_need_it(site, monkeypatch, kind):
     succeeds(site.stele("backup", "create", site.place))
     top = site.place / "archive"
     if kind == "denied":
@@ -315,8 +316,20 @@ def test_the_commands_on_backups_need_no_archive(site, monkeypatch, kind):
         (top / "log").mkdir(parents=True)
     else:
         top.write_text("notes") if kind == "file" else top.symlink_to(site.folder)
-    for command in (["list"], ["verify"], ["prune", "--keep", 1], ["restore", site.folder / "restored"]):
+    for command in (["list"], ["prune", "--keep", 1], ["restore", site.folder / "restored"]):
         succeeds(site.stele("backup", command[0], site.place, *command[1:]))
+    (backup_id,) = Repository(str(site.place)).manifests()
+    check = partial(steled, "check-backup", site.place, "--policy", site.policy)
+    verify = partial(site.stele, "backup", "verify", site.place)
+    prune = partial(site.stele, "backup", "prune", site.place, "--keep-days", 1)
+    is_hidden = kind in ("link", "denied")
+    for command, code in ((check, 2), (verify, 1), (prune, 1)):
+        done = command()
+        assert done.code == (code if is_hidden else 0)
+        if is_hidden:
+            succeeds(command(*advised(r"or add (\S+)", done.err)))
+    for command in (check, verify):
+        succeeds(command("--backup", backup_id))
 
 
 def test_an_archive_that_has_lost_its_folder_of_bases_hides_no_backup(site):

@@ -153,6 +153,9 @@ def test_a_restore_without_a_recovery_begins_a_history(alone, tmp_path):
         newest = write_and_back_up(node, "c")
     assert longer["applied_index"] > lost["applied_index"]
     assert len(Repository(str(place)).lineages()[newest["id"]].restores) == 1
+    undecided = alone("backup", "restore", place, tmp_path / "again")
+    assert (undecided.code, lost["id"] in undecided.err, newest["id"] in undecided.err) == (1, True, True)
+    assert alone("backup", "restore", place, tmp_path / "again", "--backup", newest["id"]).code == 0
     of_earlier_version = shutil.copytree(place, tmp_path / "old", ignore=shutil.ignore_patterns("lineage"))
     for folder in (place, of_earlier_version):
         pruned = alone("backup", "prune", folder, "--keep", 1)
@@ -258,4 +261,7 @@ def test_a_job_without_access_to_lineages_creates_and_restores(bucket, alone, tm
     monkeypatch.setattr(obstore, "list", list_unless_lineage)
     with ServedNode(tmp_path) as node:
         assert alone("backup", "create", PLACE, "--endpoints", node.url).code == 0
-    assert alone("backup", "restore", PLACE, tmp_path / "restored").code == 0
+        assert alone("backup", "restore", PLACE, tmp_path / "restored").code == 0
+        second = alone("backup", "create", PLACE, "--endpoints", node.url, "-o", "json").json["id"]
+    assert "--backup" in alone("backup", "restore", PLACE, tmp_path / "again").err
+    assert alone("backup", "restore", PLACE, tmp_path / "again", "--backup", second).code == 0

@@ -12,6 +12,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from stele.backup.archive import Archive, SegmentName
+from stele.backup.histories import check_one_history
 from stele.backup.repository import (
     Backup,
     BackupInvalid,
@@ -139,6 +140,8 @@ def choose(
         found = repository.choose(backups, backup_id)
         for why in repository.unreadable.values():
             warn(why)
+        if backup_id is None:
+            check_one_history(repository, backups, found, warn)
         return Source(repository, found)
     chains = read_chains(archive)
     for why in [*repository.unreadable.values(), *archive.bases.unreadable.values()]:

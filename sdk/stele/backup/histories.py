@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping
 
 import msgspec
 
-from stele.backup.repository import Backup, BackupFile, Lineage, Repository
+from stele.backup.repository import Backup, BackupFile, Lineage, Repository, RepositoryFailed
 from stele.client import BlockingClient
 
 History = list[Backup]
@@ -31,6 +31,28 @@ def histories_of(backups: list[Backup], lineages: Mapping[str, Lineage]) -> list
         found = [each for each in found if each is not history]
         found.append(sorted([*history, backup], key=_position))
     return found
+
+
+def check_one_history(
+    repository: Repository, backups: list[Backup], chosen: Backup, warn: Callable[[str], None]
+) -> None:
+    """Raise RepositoryFailed if a backup has diverged from `chosen`, unless that was recovered from it."""
+    try:
+        lineages = repository.lineages() if len(backups) > 1 else {}
+    except RepositoryFailed as error:
+        raise type(error)(
+            f"cannot look for diverged histories in lineage/: {error}. Choose a backup with --backup"
+        ) from error
+    ends = [each[-1] for each in histories_of(backups, lineages)]
+    others = [each for each in ends if each.id != chosen.id]
+    if any(not set(each.recoveries) < set(chosen.recoveries) for each in others):
+        names = ", ".join(f"{each.id} of {each.node}" for each in ends)
+        raise RepositoryFailed(
+            f"{repository.place} holds histories that may have diverged, as after a restore or a rehearsal. "
+            f"They end with {names}: choose one with --backup"
+        )
+    for each in others:
+        warn(f"the backup {each.id} is from before a recovery, and may have writes that the recovery lost")
 
 
 def _position(backup: Backup) -> int:

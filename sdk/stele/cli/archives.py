@@ -152,8 +152,23 @@ def unfollow(*, session: Session = SESSION) -> None:
     complain("the cluster has no archiver now: later writes are lost with the cluster until the next backup")
 
 
+def required_archive(repository: Repository, backup: str | None, *, is_skipped: bool) -> Archive | None:
+    """The archive for a command that answers for the whole destination, unless `backup` names a backup.
+
+    Raises RepositoryFailed if the archive's folder is out of reach.
+    """
+    if is_skipped or (backup is not None and backup in repository.manifests()):
+        return None
+    try:
+        return Archive.find(repository)
+    except RepositoryFailed as error:
+        raise type(error)(
+            f"cannot look for an archive: {error}. Allow access to archive/, or add --without-archive"
+        ) from error
+
+
 def archive_in(repository: Repository) -> Archive | None:
-    """The destination's archive. Only warns if that folder is out of reach, because backups need none."""
+    """The archive for a command that needs none. Only warns if its folder is out of reach."""
     try:
         return Archive.find(repository)
     except RepositoryFailed as error:

@@ -8,7 +8,6 @@ from contextlib import contextmanager
 from functools import reduce
 
 import msgspec
-from obstore.exceptions import PermissionDeniedError
 
 from stele.backup.repository import (
     Backup,
@@ -80,13 +79,7 @@ def check_successors(
     for backup in staying:
         own = [each for each in backup.files if backup.path_of(each) not in shared]
         files = SharedFiles(repository, [msgspec.structs.replace(backup, files=own)])
-        try:
-            if not any(files.damage(lambda _: None)):
-                return
-        except RepositoryFailed as error:
-            if not isinstance(error.__cause__, PermissionDeniedError):
-                raise
-            complain(f"warning: cannot check the backups that stay, so run stele backup verify: {error}")
+        if not any(files.damage(lambda _: None)):
             return
     raise BackupInvalid(
         f"nothing was deleted, because the backups that would stay are damaged, up to {staying[-1].id}: run "

@@ -13,7 +13,14 @@ from cyclopts import App, Parameter
 from cyclopts.validators import Number
 
 from stele.backup.earlier import EarlierBackups
-from stele.backup.histories import History, compared, histories_of, record_divergence, to_keep
+from stele.backup.histories import (
+    History,
+    check_one_history,
+    compared,
+    histories_of,
+    record_divergence,
+    to_keep,
+)
 from stele.backup.repository import (
     Backup,
     BackupInvalid,
@@ -26,7 +33,15 @@ from stele.backup.repository import (
     with_less,
 )
 from stele.backup.restore import restore
-from stele.cli.archives import archive_in, follow, list_archive, plan_pruning, unfollow, verify_archive
+from stele.cli.archives import (
+    archive_in,
+    follow,
+    list_archive,
+    plan_pruning,
+    required_archive,
+    unfollow,
+    verify_archive,
+)
 from stele.cli.backup_copies import NodeCopier, check_place, describe_cluster, readable_refusal, recipients_of
 from stele.cli.backup_places import (
     bytes_of,
@@ -245,15 +260,21 @@ def verify_backups(
     /,
     *,
     backup: Annotated[str | None, Parameter(help=f"{_ID_HELP}all.")] = None,
+    without_archive: Flag = False,
     output: Output = OUTPUT,
 ) -> None:
     """Read all backups and the archive, and check every file. Exit code 6 if one has changed or is missing.
 
     Lists the intact backups. Encrypted backups need no key. This compares hashes of files only: steled
     check-backup also verifies the data and its signatures.
+
+    Parameters
+    ----------
+    without_archive
+        Leave out the archive, as for credentials that may not read it.
     """
     with opened(place) as repository:
-        archive = archive_in(repository)
+        archive = required_archive(repository, backup, is_skipped=without_archive)
         if archive is not None and backup in archive.bases.manifests():
             verify_archive(archive, backup)
             return
@@ -291,7 +312,9 @@ def restore_backup(
     directory: Path,
     /,
     *,
-    backup: Annotated[str | None, Parameter(help=f"{_ID_HELP}the most complete one.")] = None,
+    backup: Annotated[
+        str | None, Parameter(help=f"{_ID_HELP}the most complete one, unless there are several histories.")
+    ] = None,
     identity: IdentityFiles = (),
     output: Output = OUTPUT,
 ) -> None:
@@ -316,7 +339,7 @@ def restore_backup(
         found = repository.choose(backups, backup)
         _point_out_less(backups, found)
         if backup is None:
-            _point_out_histories(repository, backups, repository.lineages)
+            check_one_history(repository, backups, found, complain)
         with bytes_of(found.size_bytes, f"Restoring {found.id}") as progress:
             restore(repository, found, directory, progress, identities=identities)
     complain(
@@ -338,6 +361,7 @@ def prune(
     cluster: str | None = None,
     abandon: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     delete_unreadable: Flag = False,
+    without_archive: Flag = False,
 ) -> None:
     """Delete old backups and the old part of the archive, and print the oldest time that remains.
 
@@ -362,6 +386,8 @@ def prune(
     delete_unreadable
         Also delete backups whose manifest is damaged. Without this, nothing is deleted while there is one,
         because it may need any of the files.
+    without_archive
+        Leave the archive alone, as for credentials that may not read it.
     """
     if keep is None and keep_days is None:
         raise UsageError("say what to keep: give --keep-days, or --keep")
@@ -372,7 +398,10 @@ def prune(
         return max(keep or 1, 0 if keep_days is None else len(recent))
 
     with opened(place) as repository:
-        archive = archive_in(repository)
+        if keep_days is None and not without_archive:
+            archive = archive_in(repository)
+        else:
+            archive = required_archive(repository, None, is_skipped=without_archive)
         backups = _readable_backups(repository, place, required=archive is None)
         pruning = None
         if archive is not None:
