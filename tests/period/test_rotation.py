@@ -9,7 +9,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from stele.client import Conflict
-from stele.common.errors import UsageError
+from stele.common.errors import InputError, UsageError
 from stele.encryption import Identities
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
@@ -174,8 +174,8 @@ def test_what_keeps_a_period(log, tmp_path):
     old = log.client.ledger(log.rotate(keep_days=1))
     log.rotate(1, archive=Archive(tmp_path))
 
-    def is_kept(days=0, **options):
-        log.rotate(days, **{"archive": Archive(tmp_path)} | options)
+    def is_kept(days=0):
+        log.rotate(days, archive=Archive(tmp_path))
         return log.actions()[old.name] == "kept" and log.listed().series.periods[old.name].deletion is None
 
     old.create_table("dropped")
@@ -185,7 +185,9 @@ def test_what_keeps_a_period(log, tmp_path):
     assert is_kept(2)
     old.release_hold("dropped", hold.id)
     assert is_kept()
-    assert is_kept(1, archive=None)
+    with pytest.raises(InputError):
+        log.rotate(1)
+    assert log.actions()[old.name] == "kept"
     log.client.create_ledger(old.name, deletion_protection=True)
     assert is_kept()
     log.client.create_ledger(old.name, deletion_protection=False, quota_size_bytes=0)
@@ -237,7 +239,8 @@ def test_exports_stay_encrypted(log, tmp_path):
     archive = Archive(tmp_path, [str(key.to_public())])
     first = log.rotate(keep_days=1, archive=archive)
     log.rotate(1)
-    log.rotate(1, archive=Archive(tmp_path))
+    with pytest.raises(InputError):
+        log.rotate(1, archive=Archive(tmp_path))
     assert log.actions()[first] == "kept"
     log.rotate(archive=archive)
     assert log.findings(tmp_path, Identities((key,)))[0].result == "verified"

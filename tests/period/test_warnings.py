@@ -93,7 +93,7 @@ def test_an_unrecorded_export_is_kept_and_reported_once(log, tmp_path):
 
 
 @pytest.mark.parametrize("version", [None, "1"])
-def test_a_bucket_that_keeps_an_earlier_export_is_reported(log, tmp_path, monkeypatch, version):
+def test_a_bucket_that_keeps_an_earlier_export_is_refused(log, tmp_path, monkeypatch, version):
     name, head, warnings = log.rotate(), obstore.head, []
     ledger, period = log.client.ledger(name), log.listed().series.periods[name]
     monkeypatch.setattr(obstore, "head", lambda *arguments: head(*arguments) | {"version": version})
@@ -105,6 +105,9 @@ def test_a_bucket_that_keeps_an_earlier_export_is_reported(log, tmp_path, monkey
             report, export = archive.store(period, ledger, observer)
         monkeypatch.setattr(ExportFolder, "remove", lambda _, name: (tmp_path / name).unlink())
         record = Deletion(name, period.ledger_id, report.size, report.root.hex(), export)
+        if version:
+            with pytest.raises(InputError) as refusal:
+                archive.remove_prefixes(period, record, ledger, observer)
+            next(each for each in tmp_path.iterdir() if each.name in str(refusal.value)).unlink()
         archive.remove_prefixes(period, record, ledger, observer)
     assert [each.name for each in tmp_path.iterdir()] == [export]
-    assert any("versioning" in each for each in warnings) == (version is not None)

@@ -14,7 +14,6 @@ from stele.client import BlockingClient, BlockingLedger, Conflict, LedgerInfo
 from stele.client.times import time_text
 from stele.common.drafts import draft_folder, remove_abandoned
 from stele.common.errors import InputError
-from stele.common.object_store import versioning_warning
 from stele.common.observer import Observer
 from stele.encryption import Identities
 from stele.encryption.keys import temporary_keys
@@ -24,7 +23,7 @@ from stele.period.export_folder import EXPORT_NAME, ExportFolder
 from stele.period.holds import missing_holds, series_holds
 from stele.period.journals import check_export, check_ledger, tally_from
 from stele.period.listing import SeriesList, Step, inventory_of
-from stele.period.records import Deletion, Period, Series
+from stele.period.records import Deletion, Period, Series, Settings
 from stele.verify.errors import VerificationError
 from stele.verify.export import ExportReport
 
@@ -68,7 +67,7 @@ class Archive:
     ) -> None:
         """Remove a period's earlier exports whose blocks are a prefix of its final export.
 
-        They may have contents that were erased since.
+        They may have contents that were erased since. Raises InputError if one of them may have to stay.
         """
         folder = ExportFolder(self.folder)
         for name in folder.names():
@@ -83,12 +82,19 @@ class Archive:
                 if not name.endswith(".age"):  # Only the name of an encrypted export can be read.
                     with folder.fetched(name) as path:
                         root = (VerifiedExport(path, None, observer=observer).report.root or b"").hex()
-                if root and wanted.startswith(root):
-                    if folder.keeps_versions(name):
-                        observer.warn(f"warning: {versioning_warning(str(folder), f'the export {name}')}")
-                    folder.remove(name)
             except (InputError, VerificationError) as error:
-                observer.warn(f"warning: the earlier export {name} is kept: {error}")
+                if name not in folder.names():  # Another run has removed it.
+                    continue
+                raise InputError(
+                    f"the earlier export {name} cannot be checked: delete it, or move it away. {error}"
+                ) from error
+            if root and wanted.startswith(root):
+                if folder.keeps_versions(name):
+                    raise InputError(
+                        f"the earlier export {name} may have erased contents, which the bucket would keep: "
+                        "delete it with all its versions"
+                    )
+                folder.remove(name)
 
     def tidy(self, deleted: Iterable[Period]) -> None:
         """Remove the temporary export folders left by periods that were exported and deleted."""
@@ -148,14 +154,16 @@ def delete_period(
     Returns a "kept" step with the reason if, for example, a hold or retention rule forbids the deletion.
     """
     ledger = client.ledger(period.name)
-    if (reason := why_kept(client, listed, period, ledger, archive)) is not None:
+    if (reason := _protection(client, listed, period, ledger)) is not None:
         return _kept_step(period, reason)
+    if (advice := _missing_option(listed.settings, archive)) is not None:
+        raise InputError(f"{period.name} is due for deletion, but {advice}")
     if archive is None:
         report, export = check_ledger(period, ledger, observer)[0], None
     else:
         report, export = archive.store(period, ledger, observer)
     # Verification can take hours.
-    if (reason := why_kept(client, listed, period, ledger, archive)) is not None:
+    if (reason := _protection(client, listed, period, ledger)) is not None:
         return _kept_step(period, reason)
     record = Deletion(period.name, period.ledger_id, report.size, (report.root or b"").hex(), export)
     if record != period.deletion:
@@ -197,7 +205,14 @@ def why_kept(
     archive: Archive | None,
 ) -> str | None:
     """The reason why a period that is due for deletion must stay, or None."""
-    settings, info = listed.settings, ledger.info()
+    return _protection(client, listed, period, ledger) or _missing_option(listed.settings, archive)
+
+
+def _protection(
+    client: BlockingClient, listed: SeriesList, period: Period, ledger: BlockingLedger
+) -> str | None:
+    """The hold or rule that forbids a period's deletion, or None."""
+    info = ledger.info()
     if (obstacle := obstacle_of(info, ledger)) is not None:
         advice = f": to release it, run stele ledger create {period.name} --no-deletion-protection"
         return obstacle + (advice if info.deletion_protection else "")
@@ -206,6 +221,11 @@ def why_kept(
     until = deletable_at(listed.series, period, ledger)
     if until is not None and listed.cluster_time() < until:
         return f"a later change, or the retention of a table, keeps it until {time_text(until)}"
+    return None
+
+
+def _missing_option(settings: Settings, archive: Archive | None) -> str | None:
+    """The option that this run lacks to delete a period, as advice; or None."""
     if settings.exports and archive is None:
         return "the series exports its periods: give --export-to"
     if settings.encrypts and not (archive and archive.recipients):
