@@ -8,7 +8,17 @@ from functools import partial
 
 import pytest
 
-from stele.client import BulkLine, ConditionFailed, Invalid, NotFound, OwnWriteConflict, Put, SteleError, Update, Write
+from stele.client import (
+    BulkLine,
+    ConditionFailed,
+    Invalid,
+    NotFound,
+    OwnWriteConflict,
+    Put,
+    SteleError,
+    Update,
+    Write,
+)
 from tests.client.accounts import balances, credit, debit, elsewhere
 
 pytestmark = pytest.mark.system
@@ -115,7 +125,9 @@ FEES = {
     "statement": lambda books, key: books.query("INSERT INTO cars VALUE {}", idempotency_key=key),
     "batch": lambda books, key: books.write_many([Write([Put("cars", "fee", {})], idempotency_key=key)]),
     "load": lambda books, key: books.bulk([BulkLine(data={})], table="cars", idempotency_key=key),
-    "nested": lambda books, key: books.transact(lambda inner: inner.put("cars", "fee", {}), idempotency_key=key),
+    "nested": lambda books, key: books.transact(
+        lambda inner: inner.put("cars", "fee", {}), idempotency_key=key
+    ),
 }
 
 

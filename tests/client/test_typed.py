@@ -227,6 +227,15 @@ def test_a_serializer_that_would_not_run_is_refused(when_used):
     assert b"4111" not in encode_json(masked_cards("always"))
 
 
+def test_an_excluded_field_is_not_searched_for_serializers():
+    class Line(BaseModel):
+        parents: list[Any] = Field(exclude=True)
+
+    line = Line(parents=masked_cards("json"))
+    line.parents.append(line)
+    assert encode_json(line) == b"{}"
+
+
 def test_serializers_that_hide_nothing_are_accepted():
     class Spelt(BaseModel):
         amount: Annotated[Decimal, pydantic.PlainSerializer(str, when_used="json")]

@@ -6,12 +6,13 @@ that it is meant to mask.
 
 from __future__ import annotations
 
-import dataclasses
 from collections import deque
 from functools import lru_cache
+from typing import Any
 
 _CLASSES_CACHED = 1_024
 _JSON_ONLY = ("json", "json-unless-none")
+_SCALARS = frozenset({str, int, float, bool, type(None)})
 _COLLECTIONS = (list, tuple, set, frozenset, deque)
 
 
@@ -20,19 +21,24 @@ def class_with_json_serializer(value: object) -> type | None:
 
     A field of the type `Any` can hold a model that the schema does not name, so values are searched too.
     """
-    if isinstance(value, dict):
-        members = [*value.values()]
-    elif isinstance(value, _COLLECTIONS):
-        members = [*value]
-    elif _has_json_serializer(kind := type(value)):
-        return kind
-    elif dataclasses.is_dataclass(kind):
-        members = [getattr(value, each.name, None) for each in dataclasses.fields(kind)]
-    elif hasattr(kind, "__pydantic_core_schema__"):
-        members = [*getattr(value, "__dict__", {}).values(), getattr(value, "__pydantic_extra__", None)]
-    else:
-        return None
-    return next(filter(None, map(class_with_json_serializer, members)), None)
+    pending: list[Any] = [value]
+    seen: set[int] = set()
+    while pending:
+        each = pending.pop()
+        if type(each) in _SCALARS or id(each) in seen:
+            continue
+        seen.add(id(each))
+        kind: Any = type(each)
+        if isinstance(each, dict):
+            pending += each.values()
+        elif isinstance(each, _COLLECTIONS):
+            pending += each
+        elif _has_json_serializer(kind):
+            return type(each)
+        elif fields := getattr(kind, "__pydantic_fields__", None):
+            pending += [getattr(each, name, None) for name, field in fields.items() if not field.exclude]
+            pending.append(getattr(each, "__pydantic_extra__", None))
+    return None
 
 
 @lru_cache(_CLASSES_CACHED)

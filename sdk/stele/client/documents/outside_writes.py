@@ -320,7 +320,7 @@ def note_load(session: Session, table: str, own_key: str | None) -> None:
     _record(write, _running())
 
 
-def before_rerun(rewind: Callable[[], None], file: object = None) -> None:
+def before_rerun(rewind: Callable[[], None], file: object) -> None:
     """Register `rewind` to run before any enclosing `transact` retries, to reset the open input `file`."""
     for run in _running():
         run._rewinds.append((file, rewind))

@@ -155,7 +155,9 @@ export class Transaction {
     if (ifVersion === undefined || found?.version === ifVersion) return;
     if (!found || found.version !== undefined)
       throw new VersionMismatch("version-mismatch", `${name} is not at version ${ifVersion}`);
-    throw invalid(`the transaction has written ${name}, so it has no version: pass ifVersion with the first write`);
+    throw invalid(
+      `the transaction has written ${name}, so it has no version: pass ifVersion with the first write`,
+    );
   }
 
   async #read<T>(table: string, key: string): Promise<TransactionDocument<T>> {
