@@ -72,6 +72,7 @@ def test_an_altered_file_is_named_with_its_document(stele, ledger, policy, expor
 
 def test_a_partial_export_is_not_a_forgery(stele, ledger, policy, export):
     for part in ("--to=1", "--from=2"):
+        export.unlink()
         assert stele("export", ledger, part, "-o", export, "--policy", policy).code == 0
         done = stele("verify", "--file", export, "--policy", policy)
         assert (done.code, "altered" in done.err) == (1, False)
