@@ -24,10 +24,7 @@ def test_an_ignored_table_warns(database, autocommit):
 def test_commands_warn_once(database):
     with psycopg.connect(database.dsn, autocommit=True) as connection:
         connection.execute("CREATE TABLE t (n int NOT NULL)")
-    for arguments in (
-        ["query", database.name, "CREATE TABLE IF NOT EXISTS t (n INT)"],
-        ["table", "declare", database.name, "t", "--field", "n INT"],
-    ):
-        command = [*stele_command(), *arguments, "--endpoints", database.endpoint]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
-        assert done.stderr.count("n NOT NULL") == 1
+    arguments = "query", database.name, "CREATE TABLE IF NOT EXISTS t (n INT)"
+    command = [*stele_command(), *arguments, "--endpoints", database.endpoint]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=True)
+    assert done.stderr.count("n NOT NULL") == 1

@@ -80,6 +80,26 @@ def test_a_new_value_under_the_name_of_a_dropped_column_stays(sql, ledger):
     assert ledger.query("SELECT VALUE id FROM t WHERE ssn IS NOT MISSING") == [1, 2, 9]
 
 
+def test_a_table_with_a_foreign_key_to_it_drops_columns(sql, ledger):
+    for table in ("free", "t"):
+        sql(f"CREATE TABLE {table} (id int PRIMARY KEY, a text, b int)")
+        sql(f"INSERT INTO {table} VALUES (1, 'secret', 2), (2, 'secret', 2)")  # noqa: S608
+    sql("CREATE TABLE r (t int REFERENCES t)")
+    sql("ALTER TABLE t DROP a")
+    with pytest.raises(psycopg.errors.FeatureNotSupported):  # Only its key could note the dropped columns.
+        sql("ALTER TABLE t DROP b")
+    sql("UPDATE t SET b = NULL")
+    assert ledger.get("t", "1").data == {"id": 1, "b": None}
+    sql("ALTER TABLE t DROP b")
+
+    sql("ALTER TABLE free DROP a, DROP b")
+    sql("ALTER TABLE r ADD free int REFERENCES free")
+    sql("ALTER TABLE free ADD n int")
+    sql("UPDATE free SET n = 1")
+    assert ledger.get("free", "1").data == {"id": 1, "n": 1}
+    sql("ALTER TABLE free ADD a text")
+
+
 def test_partiql_inserts_the_defaults(sql, ledger, signed):
     sql(
         "CREATE TABLE t (id uuid PRIMARY KEY DEFAULT gen_random_uuid(), n int, state text DEFAULT 'open', "

@@ -13,6 +13,9 @@ from msgspec.structs import replace
 from stele.rules.declaration import DEFAULT_LENGTH_MAX, Declaration, Field, field_named, folded
 from stele.rules.documents import DECLARATIONS_CACHED
 
+_NOTED_LENGTH_MAX = DEFAULT_LENGTH_MAX * 3 // 4
+"""The notes of dropped columns leave the rest to a later default or constraint."""
+
 
 def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Declaration:
     """Remove the fields' metadata (notes) about constraints that no longer exist.
@@ -23,11 +26,12 @@ def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Dec
     for field in declaration.fields:
         names = {each.name for each in declaration.references if each.fields[0][0] == field.name}
         kept = field if field.name in declaration.primary_key[:1] else field.with_note("key")
+        if field.name not in declaration.primary_key:  # The key of a referenced table cannot change.
+            kept = kept.with_note("without", *set(field.notes("without")) - declared)
         fields.append(
             kept.with_note("deferred", *names.intersection(field.notes("deferred")))
             .with_note("actions", *[each for each in field.notes("actions") if each[3:] in names])
             .with_note("unique", *set(field.notes("unique")).difference(ended_indexes))
-            .with_note("without", *set(field.notes("without")) - declared)
         )
     return replace(declaration, fields=tuple(fields))
 
@@ -40,14 +44,14 @@ def dropped_columns(declaration: Declaration | None) -> frozenset[str]:
     return names.difference(each.name for each in fields)
 
 
-def with_dropped(declaration: Declaration, names: Collection[str]) -> Declaration:
-    """Note dropped columns on fields that have room. Those of the key come first, because they stay."""
-    fields = {each.name: each for each in declaration.fields}
-    for name in sorted(names):
-        hosts = [fields[each] for each in (*declaration.primary_key, *fields)]
-        noted = [each.with_note("without", *each.notes("without"), name) for each in hosts]
-        host = min(noted, key=lambda each: max(len(each.default), DEFAULT_LENGTH_MAX // 2))
-        fields[host.name] = host
+def with_dropped(declaration: Declaration, names: Collection[str], *, keeps_key: bool) -> Declaration:
+    """Note dropped columns on other fields, as far as those have room. The fields of the key come last."""
+    fields, key = {each.name: each for each in declaration.fields}, declaration.primary_key
+    hosts = [*[each for each in fields if each not in key], *(() if keeps_key else key)]
+    for name in sorted({*names} - dropped_columns(declaration) - fields.keys()):
+        noted = (fields[each].with_note("without", *fields[each].notes("without"), name) for each in hosts)
+        if host := next((each for each in noted if len(each.default) <= _NOTED_LENGTH_MAX), None):
+            fields[host.name] = host
     return replace(declaration, fields=tuple(fields.values()))
 
 

@@ -19,6 +19,8 @@ ABSENT = "$absent"
 """The name of ALTER TABLE's temporary check that no existing document has a value for a new column."""
 EMPTY = "$empty"
 """The name of ALTER TABLE's temporary check that a table is empty when it gets a column with a default."""
+UNNOTED = "$unnoted"
+"""The name of the temporary check that a dropped column has no values, if the table cannot note its name."""
 FILLING = "stele_filling_"
 """The start of the name of a check that marks new columns whose default the gateway is still filling in."""
 _KEPT = "$kept"
@@ -38,6 +40,11 @@ _REFUSALS = {
         "existing rows cannot get the default of a new column in one transaction: SET stele.commit_in_parts "
         "= on in a gateway's session that may read and write the table; or add the column without its "
         "default, UPDATE the rows, and then SET DEFAULT",
+    ),
+    UNNOTED: (
+        NOT_SUPPORTED,
+        "the dropped column's values would stay in later revisions: first set the column to NULL in all "
+        "rows, or add another column",
     ),
     KEY_RULE: (
         NOT_SUPPORTED,
@@ -110,7 +117,8 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
         if not dropped or tested.closed:  # A closed table refuses the values of undeclared fields anyway.
             return self
         checks = (without_values(_KEPT, dropped), *tested.checks)
-        return replace(self, tested=replace(tested, fields=(*tested.fields, *dropped), checks=checks))
+        lacking = [each for each in dropped if not field_named(tested.fields, each.name)]
+        return replace(self, tested=replace(tested, fields=(*tested.fields, *lacking), checks=checks))
 
     def refusal(self, rule: str, field: str) -> tuple[str, str] | None:
         """Explain a violated `rule` if PostgreSQL would allow this ALTER TABLE but Stele does not.

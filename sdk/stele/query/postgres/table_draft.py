@@ -20,6 +20,7 @@ from stele.query.postgres.key_names import NO_ACTIONS, key_name, noted_names
 from stele.query.postgres.schema_steps import (
     ABSENT,
     EMPTY,
+    UNNOTED,
     Redeclare,
     Restart,
     Step,
@@ -38,7 +39,7 @@ from stele.rules.errors import RuleBroken
 from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
 from stele.rules.redeclaration import dropped_columns, pruned, with_dropped
-from stele.rules.references import References
+from stele.rules.references import References, references_of
 from stele.rules.table import TableEntry
 
 Tables = Mapping[str, Table]
@@ -125,8 +126,6 @@ class TableDraft:
         if name.text in self._former_columns():
             raise unsupported("dropping and adding a column in one statement", name.at)
         self.change(fields=(*self.declared.fields, _checked(replace(field, name=name.text), name.at)))
-        if name.text in dropped_columns(self.table.declaration):
-            self.declared = pruned(self.declared)
 
     def change_column(self, name: Identifier, new: Field) -> None:
         if name.text in self.declared.primary_key and not new.not_null:
@@ -203,7 +202,7 @@ class TableDraft:
                 [each for each in declared.references if all(path[0] != name.text for path in each.fields)]
             ),
         )
-        self.declared = pruned(with_dropped(self.declared, [name.text, *field.notes("without")]))
+        self.declared = pruned(self.declared)
         for index in self.table.indexes:
             paths = [*index.fields, *filter(None, [index.sum])]
             if any(folded(path_of(each)[0]) == folded(name.text) for each in paths):
@@ -353,7 +352,8 @@ class TableDraft:
         added = [each for each in self.declared.fields if each.name not in self._former_columns()]
         steps: list[Step] = []
         if self.declared != (before or Declaration()) or self.write_once is not None:
-            tested = _tested(self.declared, added)
+            unnoted = self._note_dropped()
+            tested = _tested(self.declared, added, unnoted)
             self._check(self.declared)
             self._check(tested, is_stored=False)
             after = None if self.declared == Declaration() else self.declared
@@ -373,6 +373,23 @@ class TableDraft:
             self._check(noted)
             steps.append(Redeclare(name, self.declared, noted, noted, follows_changes=bool(steps)))
         return steps
+
+    def _note_dropped(self) -> list[Field]:
+        """Note the dropped columns, so that writes remove their values. Return those that found no room."""
+        before = self.table.declaration or Declaration()
+        former = {name: Field("STRING", name) for name in sorted(dropped_columns(before))}
+        former |= {each.name: each for each in before.fields}
+        others = [each.declaration for each in self._tables.values() if each is not self.table]
+        is_referenced = any(
+            each.table == self.table.name for other in others for each in references_of(other)
+        )
+        self.declared = with_dropped(pruned(self.declared), former, keeps_key=is_referenced)
+        if self.declared.closed:  # It refuses the values of undeclared fields anyway.
+            return []
+        known = dropped_columns(self.declared) | {each.name for each in self.declared.fields}
+        return [
+            replace(each, not_null=False, default="") for each in former.values() if each.name not in known
+        ]
 
     def _check(self, declaration: Declaration, *, is_stored: bool = True) -> None:
         """Raises Invalid. Only a schema that will be stored must fit the foreign keys of other tables."""
@@ -421,14 +438,14 @@ def _checked(field: Field, at: int) -> Field:
     return field
 
 
-def _tested(declared: Declaration, added: Sequence[Field]) -> Declaration:
+def _tested(declared: Declaration, added: Sequence[Field], unnoted: Sequence[Field]) -> Declaration:
     """The schema that existing documents must satisfy before columns are added.
 
     No document may already have a value in a new column. A new column with a default needs an empty table,
-    unless the gateway fills it.
+    unless the gateway fills it. No document may have a value in an `unnoted` dropped column.
     """
     filled = columns_being_filled(declared)
     if any(each.plain_default and each.name not in filled for each in added):
         return without_documents(EMPTY, added[0])
-    absent = [without_values(ABSENT, added)] if added else []
-    return replace(declared, checks=(*absent, *declared.checks))
+    absent = [without_values(rule, each) for rule, each in ((ABSENT, added), (UNNOTED, unnoted)) if each]
+    return replace(declared, fields=(*declared.fields, *unnoted), checks=(*absent, *declared.checks))
