@@ -1,11 +1,13 @@
 """Creating a unique index succeeds only once the index is in force."""
 
+from concurrent.futures import ThreadPoolExecutor
 from itertools import count
 
 import pytest
 
-from stele.client import BlockingClient, BulkLine, ConstraintViolation, UniqueViolation
+from stele.client import BlockingClient, BulkLine, ConstraintViolation, Unavailable, UniqueViolation
 from tests.node.served import ServedNode
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -63,6 +65,30 @@ def test_the_routes_wait_too(node, books, monkeypatch, method, path, body):
         patch.setattr("node.limits.QUERY_TIMEOUT_S", 0)
         assert create().slug == "index-building"
     assert (create().status, books.index("t", "by_n").state) == (200, "ready")
+
+
+def test_a_stalled_build_is_awaited_again(books, monkeypatch):
+    fill(books, *range(ROWS))
+    with monkeypatch.context() as paused:
+        paused.setattr("node.ledger.indexing.Indexing._next", lambda _: None)
+        paused.setattr("node.api.v1.indexes.POLLING_CLIENT_WAIT_S", 0)
+        paused.setattr("stele.client.tables.definitions.INDEX_STALL_S_MAX", 0)
+        with pytest.raises(Unavailable):
+            books.create_index("t", "by_n", ["n"], unique=True)
+    books.put("t", "wakes the build", {})
+    assert books.create_index("t", "by_n", ["n"], unique=True).state == "ready"
+
+
+def test_an_index_that_is_dropped_during_its_build_is_no_success(node, books, monkeypatch):
+    fill(books, *range(ROWS))
+    path = f"/v1/ledgers/{books.name}/tables/t/indexes"
+    with monkeypatch.context() as paused, ThreadPoolExecutor(1) as pool:
+        paused.setattr("node.ledger.indexing.Indexing._next", lambda _: None)
+        creation = pool.submit(node.ask, "POST", path, BY_N)
+        eventually(lambda: books.indexes("t"))
+        books.drop_index("t", "by_n")
+        assert creation.result().slug == "index-unknown"
+    assert node.ask("POST", path, BY_N).json["state"] == "ready"
 
 
 def test_a_document_that_does_not_fit_a_provable_index_fails_the_call(books):
