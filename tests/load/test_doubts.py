@@ -94,6 +94,12 @@ def test_json_from_a_pipe_is_checked_first(monkeypatch, text):
     refusal("-", key="id")
 
 
+@pytest.mark.parametrize("first", ["a,1,10", "a,,10", "a,n/a,10"])
+def test_a_first_line_that_may_be_a_record_needs_a_flag(tmp_path, first):
+    assert "--no-header" in refusal(saved(tmp_path, f"{first}\nb,5,20\n"))
+    assert loaded(saved(tmp_path, "name,n,2026\nb,5,20\n")) == ([{"name": "b", "n": 5, "2026": 20}], "")
+
+
 @pytest.mark.parametrize("name", ["x.csv", "x.json"])
 def test_a_field_that_may_be_misnamed_needs_a_flag(tmp_path, name):
     path = saved(tmp_path, "betrag\n5\n" if name == "x.csv" else json.dumps({"betrag": 5}), name)

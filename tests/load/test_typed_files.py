@@ -148,6 +148,7 @@ def test_a_header_may_begin_like_parquet(tmp_path):
 
 def test_numbers_as_text_are_in_doubt_in_a_sheet_but_not_in_parquet(tmp_path):
     assert loaded(workbook(tmp_path, [["amount"], ["1,234.5"], ["$7"]]))[0][0] == {"amount": 1234.5}
+    assert loaded(workbook(tmp_path, [["amount"], ["9.50"]])) == ([{"amount": 9.5}], "")
     path = workbook(tmp_path, [["x"], ["9.50"]])
     assert "--number x" in refusal(path)
     assert loaded(path, number="x") == ([{"x": 9.5}], "")
@@ -179,6 +180,14 @@ def test_texts_and_numbers_of_a_column_have_their_own_decimal_marks(tmp_path):
     with pytest.raises(InputError, match=r"row 4: '1.200'.*--decimal"):
         first_line(path, AMOUNTS)
     assert amounts(workbook(tmp_path, [["amount"], [7.5], ["($2.00)"]])) == ["7.50", "-2.00"]
+    assert amounts(workbook(tmp_path, [["amount"], [7.5], ["1,25"], ["1.200"]])) == [
+        "7.50",
+        "1.25",
+        "1200.00",
+    ]
+    rows = [["n", "amount"], [1.234, "4,50"], ["1.200", 7]]
+    assert "--decimal" in refusal(workbook(tmp_path, rows))
+    assert [each["n"] for each in loaded(workbook(tmp_path, rows), decimal=",")[0]] == [1.234, 1200]
     assert amounts(workbook(tmp_path, [["amount"], [7.5]]), decimal=",") == ["7.50"]
 
 

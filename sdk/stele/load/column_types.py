@@ -39,6 +39,7 @@ from stele.load.cells import DecimalMark
 from stele.load.columns import Column, ColumnType, Origin
 from stele.load.dates import DateFormat
 from stele.load.inference import Profile, may_get_zeros, meaning_of
+from stele.load.marks import Marks
 from stele.load.options import LoadOptions, dates_of
 from stele.load.tables import Table, listed
 from stele.rules.declaration import Field, folded
@@ -114,7 +115,9 @@ class Chooser:
         if unknown := sorted(set(self._named) - set(table.names)):
             raise UsageError(f"there is no column {unknown[0]!r}; there are {listed(table.names)}")
         self._writes_commas |= any(each.marks.has_commas and self._shows_mark(each) for each in profiles)
-        self._file_marks = {mark for each in profiles if self._shows_mark(each) for mark in each.marks.shown}
+        self._file_marks = {
+            mark for each in profiles if self._shows_mark(each) for mark in self._marks(each).shown
+        }
         zone = self._options.zone()
         return [
             column._replace(
@@ -159,12 +162,19 @@ class Chooser:
             return Column(name, next(iter(held)), "held", mark)
         if given in (None, "text") and self._has_local_amounts(profile):
             return Column(name, "number", decimal_mark=mark)
-        return self._inferred(profile, mark) if given is None else self._column_typed_by_file(profile, given)
+        is_typed_in_amount = given == "text" and meaning_of(name) == "amount" and not self._table.has_schema
+        if given is None or is_typed_in_amount:
+            return self._inferred(profile, mark)
+        return self._column_typed_by_file(profile, given)
 
     def _is_typed_in(self, name: str) -> bool:
         """Whether the file stores a column's numbers as text, which may have any decimal mark."""
         table = self._table
         return table.delimiter is not None or table.types.get(name) == "text" or name in table.mixed
+
+    def _marks(self, profile: Profile) -> Marks:
+        """The numbers of a sheet do not show what the marks in its texts mean."""
+        return self._table.mixed.get(profile.name, profile.marks)
 
     def _has_local_amounts(self, profile: Profile) -> bool:
         """Whether a column has only amounts, and some of them are not plain numbers."""
@@ -183,7 +193,7 @@ class Chooser:
     def _shows_mark(self, profile: Profile) -> bool:
         """Whether a column certainly has numbers, so that its decimal mark counts for the whole file."""
         name = profile.name
-        if not (profile.are_amounts and self._is_typed_in(name)) or name in self._table.mixed:
+        if not (profile.are_amounts and self._is_typed_in(name)):
             return False
         if name in self._declared or name in self._named:
             return self._named.get(name) != "text"
@@ -191,16 +201,14 @@ class Chooser:
         return is_plain or self._has_local_amounts(profile)
 
     def _mark_of(self, profile: Profile) -> DecimalMark | None:
-        name, marks = profile.name, profile.marks
+        name, marks = profile.name, self._marks(profile)
         if not self._is_typed_in(name):
             return None
         if self._options.decimal or not (marks.shown or marks.ambiguous):
             return self._options.decimal
-        if name in self._table.mixed:  # The numbers of a sheet do not show what the marks in its texts mean.
-            return "unknown" if marks.ambiguous or "," in marks.shown else "."
         if marks.shown:
             return next(iter(marks.shown)) if len(marks.shown) == 1 else "unknown"
-        if len(marks.ambiguous) > 1:
+        if len(marks.ambiguous) > 1 or marks.has_given_point:
             return "unknown"
         (separator,), field = marks.ambiguous, self._declared.get(name)
         other: DecimalMark = "," if separator == "." else "."

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from decimal import Decimal
-from itertools import islice
+from itertools import filterfalse, islice
 from typing import Literal
 
 from stele.load.amounts import Amount, Notation, amount_of
@@ -41,6 +41,7 @@ _resembles_number = re.compile(
     r"\s*[(+\-−]?\s?(?:[$€£¥₹]|[A-Z]{3} )?\s?-?[0-9]{1,30}(?:[.,'’\s][0-9]{2,3}){0,10}(?:[.,][0-9]{1,30})?"
     r"\s?(?:[$€£¥₹%)\-]| [A-Z]{2,3})?\s*"
 ).fullmatch
+_is_usual_amount = re.compile(r"-?(?:0|[1-9][0-9]{0,10})\.[0-9]{2}").fullmatch
 _has_typeset_groups = re.compile("['’\xa0\u202f]").search
 _words = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])").findall
 _PADDED_WORDS = frozenset({"zip", "zipcode", "postcode", "phone", "code", "sortcode", "sku"})
@@ -151,9 +152,11 @@ class Profile:
             self.are_amounts = False
             return
         others = non_integers(cells)
-        odd = {cell for cell in others if is_numeral(cell.strip()) is None}
         self.marks.has_integers |= len(others) < len(cells)
         self._are_integers = self._are_integers and not others
+        if self._has_amount and self._has_unusual and 2 in self._scales and "." in self.marks.shown:
+            others = list(filterfalse(_is_usual_amount, others))  # More of them change nothing.
+        odd = {cell for cell in others if is_numeral(cell.strip()) is None}
         self.has_amounts = self.has_amounts or len(odd) < len(cells)
         for cell in others:
             if cell not in odd:

@@ -20,6 +20,8 @@ class Marks:
         """The separators of the cells that have two readings."""
         self.has_fraction = False
         """Whether a cell with two readings is a whole number in only one of them."""
+        self.has_given_point = False
+        """Whether the column also has numbers of a sheet, which were turned into text with a point."""
         self.has_commas = self.has_integers = self._has_last_zero = False
 
     @property

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import csv
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import chain, islice, repeat
@@ -15,6 +15,7 @@ from stele.format.wording import plural
 from stele.load.cells import EMPTY_TEXT, is_value
 from stele.load.columns import ColumnType, Refuse
 from stele.load.labels import label_of
+from stele.load.marks import Marks
 from stele.load.options import LoadOptions
 from stele.rules.declaration import Field
 
@@ -23,6 +24,7 @@ PLACES_KEPT = 16_384
 """How many recent rows keep their line numbers for errors. It must exceed the read-ahead."""
 
 _HEADER_SAMPLE_ROWS = 1_000
+_MISSING = frozenset({"", "-", "n/a", "na", "nan", "null", "none"})
 
 Row = tuple[int, list[str]]
 """The line in which a row begins, and its cells. An empty row has none."""
@@ -47,8 +49,8 @@ class Table:
     """The delimiter of a CSV file; None for other formats."""
     types: Mapping[str, ColumnType] = field(default_factory=dict)
     """The types that the file gives its columns."""
-    mixed: Collection[str] = ()
-    """The spreadsheet columns in which some amounts are stored as text, and other cells are not text."""
+    mixed: Mapping[str, Marks] = field(default_factory=dict)
+    """The spreadsheet columns in which only some amounts are stored as text, with the marks of those."""
     fields: Mapping[str, Field] = field(default_factory=dict)
     """The declarations that the file's schema implies."""
     has_schema: bool = False
@@ -199,8 +201,9 @@ def _check_header(
         return
     values = [place for place, cell in enumerate(header) if is_value(cell)]
     below = {place for row in sample[:10] for place, cell in enumerate(row) if is_value(cell)}
-    # A word above numbers is a name.
-    has_name = any(header[place : place + 1] not in ([], [""]) for place in below.difference(values))
+    # A word above numbers is a name, unless it stands for a missing number.
+    words = {header[place].casefold() for place in below.difference(values) if place < len(header)}
+    has_name = bool(words - _MISSING - {each.casefold() for each in options.null})
     if (values and given) or ((values or given) and not has_name):
         raise InputError(
             f"{name}: line {line} ({listed(header[:5])}) may be the header or a record; give --no-header for "

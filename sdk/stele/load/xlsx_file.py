@@ -21,6 +21,7 @@ from stele.common.errors import InputError, UsageError
 from stele.load.amounts import amount_of, currency_of
 from stele.load.cells import Nulls
 from stele.load.columns import ColumnType, Refuse
+from stele.load.marks import Marks
 from stele.load.options import LoadOptions
 from stele.load.tables import Row, Table, listed, table_of, without_last
 from stele.load.titles import SAMPLE_ROWS, skipped_lines
@@ -68,8 +69,8 @@ class Sheet:
         )
         self._kinds: defaultdict[int, defaultdict[type, list[int]]] = defaultdict(lambda: defaultdict(list))
         """The types in each column, with the lines of their cells."""
-        self._typed_in: set[int] = set()
-        """The columns that have an amount as text."""
+        self._typed_in: defaultdict[int, Marks] = defaultdict(Marks)
+        """The columns that have amounts as text, with the marks of those."""
         self._largest_in_column: defaultdict[int, float] = defaultdict(float)
         self._largest_in_row: dict[int, float] = {}
         self._note_columns()
@@ -80,7 +81,7 @@ class Sheet:
         """The sheet as a `Table`. Rows already known to be totals do not affect the column types."""
         table = table_of(self._name, iter(self._rows), self._options, refuse, totals.sifted)
         types: dict[str, ColumnType] = {}
-        mixed = []
+        mixed = {}
         for place, name in enumerate(table.names, self._left):
             if place in self._long and name not in (*self._options.number, *self._options.integer):
                 raise InputError(
@@ -96,7 +97,7 @@ class Sheet:
                 }
             )
             if place in self._typed_in and kind != "text":
-                mixed.append(name)
+                mixed[name] = self._typed_in[place]
             elif kind is not None:
                 types[name] = kind
         return replace(table, types=types, mixed=mixed, notices=self._notices)
@@ -162,8 +163,8 @@ class Sheet:
                 self._kinds[place][kind].append(line)
                 if type(value) is float and abs(value) > largest[place]:
                     largest[place] = abs(value)
-                elif type(value) is str and place not in self._typed_in and amount_of(value):
-                    self._typed_in.add(place)
+                elif type(value) is str and (amount := amount_of(value)):
+                    self._typed_in[place].add(amount.digits)
 
     def _mixed_currencies(self) -> dict[Place, str]:
         """Map each cell to its currency, in the columns that mix currencies.
@@ -174,7 +175,7 @@ class Sheet:
         for (row, column), currency in self._survey.currencies.items():
             if self._above <= row < len(self._values):
                 found[column].add(currency)
-        for column in self._typed_in.intersection(found):
+        for column in self._typed_in.keys() & found:
             amounts = (amount_of(cell) for row in rows if isinstance(cell := row[column], str))
             found[column] |= {each.currency for each in amounts if each and each.currency}
         mixed = {column for column, currencies in found.items() if len(currencies) > 1}
@@ -184,13 +185,17 @@ class Sheet:
 
     def _texts(self) -> Iterator[Row]:
         """The rows from the header on, and from the first column that has cells."""
-        left, has_comma = self._left, self._options.decimal == ","
+        left, told = self._left, self._options.decimal
         for number, row in enumerate(self._values[self._above :], self._above):
             cells = [self._text(value, (number, n)) for n, value in enumerate(row[left:], left)]
             # All amounts of a column must have the same decimal mark.
-            for place in self._typed_in if has_comma else ():
-                if type(row[place]) is float:
+            for place, marks in self._typed_in.items():
+                if type(row[place]) is not float or "." not in cells[place - left]:
+                    continue
+                if told == "," or (told is None and marks.shown == {","}):
                     cells[place - left] = cells[place - left].replace(".", ",")
+                else:
+                    marks.has_given_point = True
             for place in range(left, len(row)) if self._currencies else ():
                 if (number, place) in self._currencies:
                     cells[place - left] += f" {self._currencies[number, place]}"
