@@ -149,8 +149,9 @@ def test_answers_to_queries_are_verified_unless_that_is_declined(
     past = "SELECT * FROM t AS OF SEQ 2"
     assert "cannot be verified" in stele("query", ledger, past, "--policy", policy).err
     assert stele("query", ledger, past, "--policy", policy, "--unverified").code == 0
-    deleted = stele("query", ledger, "DELETE FROM t BY id WHERE id = 'a' RETURNING name", "--policy", policy)
-    assert (deleted.code, "not proved" in deleted.err) == (0, True)
+    delete = ("query", ledger, "DELETE FROM t BY id WHERE id = 'a' RETURNING name", "--policy", policy)
+    assert stele(*delete).code == 2
+    assert len(stele(*delete, "--unverified", "-o", "json").json) == 1
 
     script = tmp_path / "s.sql"
     script.write_text("SELECT name FROM t;\nEXPLAIN SELECT name FROM t;\nBEGIN;")

@@ -355,10 +355,9 @@ def test_totals_need_the_signatures_that_the_reader_demands(single, books):
 def test_a_value_of_another_type_is_no_silent_empty_balance(books, condition, wrong, right):
     for table, complete in (("plain", False), ("indexed", False), ("indexed", True)):
         statement = f"SELECT COUNT(*) FROM {table} WHERE {condition}"
-        assert books.query(statement, wrong, complete=complete).warnings
         assert not books.query(statement, right, complete=complete).warnings
         with pytest.raises(Invalid):
-            books.query(statement, wrong, complete=complete, strict=True)
+            books.query(statement, wrong, complete=complete)
 
 
 def test_the_proof_of_a_whole_large_table_names_the_missing_index(books):

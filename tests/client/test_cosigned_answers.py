@@ -35,7 +35,6 @@ from stele.client import (
     NotTrusted,
     Put,
     QueryNotice,
-    QueryWarning,
     SteleError,
     TrustPolicy,
     VerificationFailed,
@@ -195,9 +194,11 @@ def test_a_receipt_is_small_and_shows_nobody_else(cluster):
     assert sorted(verify_query_receipt(cluster.receipt, cluster.trust).rows, key=lambda r: r["no"]) == sorted(
         rows, key=lambda r: r["no"]
     )
-    with pytest.warns(QueryWarning):  # Only the other customer's document causes it.
-        warned = cluster.books.query_receipt(f"{MINE} OR x = 1", "ann", cosigned=True)
-    for text in (cluster.receipt, warned):
+    mixed = f"{MINE} OR x = 1"  # Only the other customer's document has a text in x.
+    with pytest.raises(Invalid):
+        cluster.books.query_receipt(mixed, "ann", cosigned=True)
+    permissive = cluster.books.query_receipt(f"/*+ permissive */ {mixed}", "ann", cosigned=True)
+    for text in (cluster.receipt, permissive):
         members = json.loads(text)
         del members["proof"], members["at"], members["sealed_at"], members["ledger_id"]
         assert not [each for each in ("OTHER", "7654321", "5551", "wages") if each in json.dumps(members)]

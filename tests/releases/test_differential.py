@@ -1,4 +1,4 @@
-"""Generated statements have the outcomes of each release since 0.2.0, except as docs/releases says."""
+"""Generated statements have the outcomes of the previous release, except as docs/releases says."""
 
 from functools import cache
 
@@ -10,7 +10,7 @@ from tests.releases import PREVIOUS, V0_2, V0_3, V0_7
 from tests.releases.differential import aspects
 from tests.releases.differential.comparison import differences
 from tests.releases.differential.engines import keyed_script_of, outcomes_of, script_of
-from tests.releases.differential.entries import EXPLAINING, FROM_0_2, PAGES
+from tests.releases.differential.entries import EXPLAINING, PAGES
 
 SEEDS = (*range(8), 14, 15)
 """They show each of the REGRESSIONS. Choose them again after a change of the generator."""
@@ -36,12 +36,8 @@ def between(tmp_path_factory):
 
 @pytest.mark.timeout(300)
 @pytest.mark.system
-@pytest.mark.parametrize(
-    "release",
-    [PREVIOUS, *(pytest.param(each, marks=pytest.mark.extended) for each in EXPLAINING if each != PREVIOUS)],
-)
-def test_each_difference_from_a_release_has_an_entry(between, release):
-    lacking = [each for each in between(release, None) if each.unexplained(EXPLAINING[release])]
+def test_each_difference_from_the_release_has_an_entry(between):
+    lacking = [each for each in between(PREVIOUS, None) if each.unexplained(EXPLAINING[PREVIOUS])]
     assert not lacking, "\n".join(map(str, lacking[:5]))
 
 
@@ -52,7 +48,8 @@ def test_the_order_of_a_primary_key_gives_the_outcomes_of_a_scan_in_0_7(tmp_path
     scripts = [keyed_script_of(name, seed) for name in keyed.KINDS]
     old, new = (outcomes_of(each, scripts, tmp_path) for each in (V0_7, None))
     assert sum(bool(each.get("rows")) for each in old) > len(old) / 3
-    assert not (found := differences(scripts, old, new)), "\n".join(map(str, found[:5]))
+    found = [each for each in differences(scripts, old, new) if each.aspects != {aspects.FEWER_WARNINGS}]
+    assert not found, "\n".join(map(str, found[:5]))
 
 
 @pytest.mark.timeout(300)
@@ -67,7 +64,7 @@ def test_the_regressions_between_the_releases_are_found(between, regression):
 @pytest.mark.extended
 def test_a_difference_without_an_entry_is_reported(between):
     assert {aspects.FAILS, aspects.VALUES} <= {
-        a for each in between(V0_2, V0_3) for a in each.unexplained(FROM_0_2)
+        a for each in between(V0_2, V0_3) for a in each.unexplained([])
     }
 
 

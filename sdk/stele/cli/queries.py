@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import sys
 import warnings
 from collections.abc import Iterator, Sequence
@@ -26,7 +25,7 @@ from stele.client import BlockingLedger, QueryNotice, QueryWarning, Rows
 from stele.client.results.table import ResultTable
 from stele.format.wording import plural
 from stele.load.sources import read_whole
-from stele.query.syntax.tokens import first_word, may_change
+from stele.query.syntax.tokens import first_word, may_change, spans
 
 STATEMENT_SIZE_BYTES_MAX = 1 << 20
 
@@ -133,7 +132,7 @@ def query(
             "timeout_s": timeout_for(text, query_timeout_s),
         }
         if not proves and not cosigned and session.trusts and not unverified and signer is None:
-            warn_of_unproved_rows(text)
+            refuse_unproved_rows(text)
         if cosigned or idempotency_key is not None:
             with QueryProgress():
                 options = {"cosigned": cosigned, "verify": verify, "idempotency_key": idempotency_key}
@@ -307,11 +306,13 @@ def showing_warnings(prefix: str = "") -> Iterator[None]:
         complain(f"warning: {prefix}{message}{option}")
 
 
-def warn_of_unproved_rows(statement: str) -> None:
-    """Warn that the RETURNING rows of an unsigned write are not verified, even with a trust policy."""
-    if may_change(statement) and re.search(r"\bRETURNING\b", statement, re.IGNORECASE):
-        complain(
-            "warning: the rows of RETURNING are not proved: sign the statement, or query them afterwards"
+def refuse_unproved_rows(statement: str) -> None:
+    """Raise UsageError for an unsigned write with RETURNING, whose rows a trust policy cannot verify."""
+    words = [statement[begin:end].upper() for _, begin, end in spans(statement)]
+    if may_change(statement) and "RETURNING" in words:
+        raise UsageError(
+            "the rows of RETURNING cannot be proved, so nothing was written: sign the statement, or leave "
+            "out RETURNING and query the rows afterwards, or give --unverified"
         )
 
 

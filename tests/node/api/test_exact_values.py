@@ -10,7 +10,6 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from stele.client import (
     BlockingClient,
     Invalid,
-    QueryWarning,
     SigningKey,
     SteleError,
     TrustPolicy,
@@ -159,15 +158,19 @@ def test_a_statement_names_the_field_that_it_violates(node, books):
 
 
 @pytest.mark.parametrize("verify", [False, True])
-def test_warnings_reach_the_caller(node, ledger, verify):
+def test_a_wrong_type_reaches_the_caller_unless_the_query_is_permissive(node, ledger, verify):
     with BlockingClient(node.url, trust=TrustPolicy.on_first_use()) as connected:
-        connected.ledger(ledger).put("cars", "a", {"price": "9.50"})
-        with pytest.warns(QueryWarning):
-            assert (
-                connected.ledger(ledger).query("SELECT * FROM cars WHERE price > 5", verify=verify).warnings
-            )
-        with pytest.warns(QueryWarning):
-            list(connected.ledger(ledger).rows("SELECT * FROM cars WHERE price > 5"))
+        cars, text = connected.ledger(ledger), "SELECT * FROM cars WHERE price > 5"
+        cars.put("cars", "a", {"price": "9.50"})
+        for run in (
+            lambda text: cars.query(text, verify=verify),
+            lambda text: [*cars.rows(text, verify=verify)],
+            lambda text: cars.transact(lambda transaction: transaction.query(text)),
+        ):
+            with pytest.raises(Invalid, match="document 'a'"):
+                run(text)
+            assert run(f"/*+ permissive */ {text}") == []
+            assert run(text.replace("price", "CAST(price AS DECIMAL)")) == [{"price": "9.50"}]
 
 
 def test_decimals_of_drivers_stay_decimals_for_other_clients(node, ledger):
@@ -219,8 +222,8 @@ def test_a_text_that_does_not_fit_a_declared_field_is_reported(node, books, is_i
             ("booked = ?", "today"),
             ("booked > 20250101",),
         ]:
-            with pytest.warns(QueryWarning):
-                assert ledger.query("SELECT * FROM books WHERE " + condition, *given) == []  # noqa: S608
+            with pytest.raises(Invalid):
+                ledger.query("SELECT * FROM books WHERE " + condition, *given)  # noqa: S608
             with pytest.raises(Invalid):
                 ledger.query("DELETE FROM books WHERE " + condition, *given)  # noqa: S608
         assert not ledger.query("SELECT * FROM books WHERE booked < '2027-02-28' AND note <> 'x'").warnings
@@ -268,4 +271,4 @@ def test_literals_keep_their_decimals_beside_a_declared_table(node, books):
         assert ledger.query("UPDATE books SET amount = amount * (1 + 19/100) RETURNING amount") == [
             {"amount": Decimal("2.975")}
         ]
-        assert ledger.query("SELECT VALUE 5/2") == [2]
+        assert ledger.query("SELECT VALUE 5/2") == [2.5]

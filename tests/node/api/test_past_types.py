@@ -71,7 +71,6 @@ def test_every_read_of_an_earlier_block_has_its_types(books, change):
     )
 
 
-@pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
 def test_an_undeclared_past_stays_undeclared_and_is_not_read_by_a_later_index(books):
     books.create_table("t")
     books.put("t", "a", {"m": "10"})
@@ -79,8 +78,9 @@ def test_an_undeclared_past_stays_undeclared_and_is_not_read_by_a_later_index(bo
     books.query("ALTER TABLE t ADD m DECIMAL(9, 2)")
     books.create_index("t", "by_m", ["m"])
     declared_seq = books.info().size - 1
-    statement = "SELECT VALUE m FROM t AS OF SEQ ? ORDER BY m LIMIT 1"
-    assert books.query(statement, seq) == books.query("SELECT VALUE MIN(m) FROM t", as_of_seq=seq) == ["10"]
+    statement = "/*+ permissive */ SELECT VALUE m FROM t AS OF SEQ ? ORDER BY m LIMIT 1"
+    least = "/*+ permissive */ SELECT VALUE MIN(m) FROM t"
+    assert books.query(statement, seq) == books.query(least, as_of_seq=seq) == ["10"]
     assert books.get("t", "a", as_of_seq=seq, verify=False).data == {"m": "10"}
     books.query("ALTER TABLE t DROP m")
     assert same(books.query(statement, declared_seq), [Decimal("9.00")])
@@ -140,19 +140,15 @@ def test_a_repeated_update_has_the_types_of_the_first_answer(books):
     assert same(books.update("t", "a", add={"m": 1}, idempotency_key="once").data, first.data)
 
 
-@pytest.mark.filterwarnings("ignore::stele.client.QueryWarning")
 def test_texts_from_before_a_declaration_need_a_cast_as_the_messages_advise(books):
     books.create_table("fees")
     books.put("fees", "a", {"v": "9.50"})
     before = f"fees AS OF SEQ {books.put('fees', 'b', {'v': '100.00'}).seq}"
     books.query("ALTER TABLE fees ADD v DECIMAL(10, 2)")
-    with pytest.raises(Invalid) as refused:
-        books.query(f"SELECT SUM(v) FROM {before}")
-    doubted = [
-        books.query(f"SELECT MAX(v) FROM {before}"),
-        books.query(f"SELECT v FROM {before} WHERE v > 20"),
-    ]
-    for message in (str(refused.value), *[each.warnings[0] for each in doubted]):
+    for text in ("SELECT SUM(v) FROM {}", "SELECT MAX(v) FROM {}", "SELECT v FROM {} WHERE v > 20"):
+        with pytest.raises(Invalid) as refused:
+            books.query(text.format(before))
+        message = str(refused.value)
         assert ("CAST" in message, "declar" in message) == (True, False)
     cast = "CAST(v AS DECIMAL(10, 2))"
     rows = books.query(f"SELECT VALUE [MAX({cast}), SUM({cast})] FROM {before}")

@@ -123,9 +123,9 @@ async def test_the_node_answers_as_a_worker_does(node):
         ion("INSERT INTO t VALUE ? AT ?", "{n: 1.0, kind: a::b}", "b"),
     ):
         assert not isinstance(await compare(node, ask, ask, is_in_node=True), bytes), ask
-    warned = asked("SELECT n FROM t BY id WHERE id = ? AND n > 1", "text")
-    assert (await compare(node, warned, warned, is_in_node=True)).warnings
+    typed = "SELECT n FROM t BY id WHERE id = ? AND n > 1"
     for admitted, ask in (
+        (asked(typed, "a"), asked(typed, "text")),
         (asked(BY_KEY, "a"), asked(BY_KEY, 5)),
         (asked(BY_KEY, "a"), asked(BY_KEY)),
         (asked(BY_KEY, "a"), asked(BY_KEY, "a", size_bytes_max=3)),

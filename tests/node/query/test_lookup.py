@@ -85,10 +85,11 @@ def test_forms_and_warnings(books):
         ("SELECT n, since FROM D WHERE id = 1",),
         ("SELECT VALUE n * 2 FROM d WHERE id = ? AND n > 2", 1),
         ("SELECT t.x.y FROM t BY k WHERE k = 'a'",),
-        ("SELECT n FROM t BY k WHERE k = ? AND n > 1", "a"),
+        ("/*+ permissive */ SELECT n FROM t BY k WHERE k = ? AND n > 1", "a"),
         ("SELECT n, current_user FROM d WHERE id = $1", "1"),
     ):
         assert books.same(*asked) == 200
+    assert books.same("SELECT n FROM t BY k WHERE k = ? AND n > 1", "a", is_direct=False) == 422
     books.same("SELECT ? AS v FROM t BY k WHERE k = 'a'", "2020-01-02", types={"0": "date"})
 
 

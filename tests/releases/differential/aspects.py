@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from decimal import Decimal, InvalidOperation
 
 FAILS, SUCCEEDS, OTHER_ERROR = "fails", "succeeds", "other error"
+FAILS_FOR_WARNING = "fails instead of warning"
 VALUES, DIGITS, TYPES, ORDER, COLUMNS = "values", "last digits", "types", "column order", "column types"
 MORE_WARNINGS, FEWER_WARNINGS = "more warnings", "fewer warnings"
 
@@ -15,7 +16,7 @@ def aspects_of(old, new, *, is_ordered):
     if "error" in old or "error" in new:
         if "error" in old and "error" in new:
             return set() if old == new else {OTHER_ERROR}
-        return {FAILS if "error" in new else SUCCEEDS}
+        return {SUCCEEDS if "error" in old else FAILS_FOR_WARNING if old["warnings"] else FAILS}
     found = set()
     if old["warnings"] != new["warnings"]:
         found.add(MORE_WARNINGS if new["warnings"] > old["warnings"] else FEWER_WARNINGS)

@@ -5,6 +5,7 @@ import random
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from stele.query.syntax.tokens import PERMISSIVE
 from tests.cluster.members import Members
 from tests.query import keyed
 from tests.releases import python, tree_of
@@ -42,6 +43,7 @@ def keyed_script_of(name, seed):
     for mode in dice.choices(("default", "strict", "postgres"), (5, 1, 4), k=READS):
         as_of = dice.choice(["", "", "AS OF BLOCK $a"])
         text = keyed.statement(dice, kind, is_postgres=mode == "postgres", as_of=as_of)
+        text = f"{PERMISSIVE} {text}" if mode == "default" else text  # A field has values of several types.
         statements.append(Statement(text, [], mode, None, is_ordered=True, traits=["primary key"]))
     return {"seed": f"{name}-{seed}", "steps": steps, "statements": statements}
 

@@ -21,11 +21,11 @@ from stele.cli.queries import (
     VerifiedRows,
     can_be_proved,
     columns_of,
+    refuse_unproved_rows,
     report_completeness,
     report_erased,
     showing_warnings,
     timeout_for,
-    warn_of_unproved_rows,
 )
 from stele.cli.query_progress import QueryProgress
 from stele.cli.shell.pager import paged
@@ -191,7 +191,7 @@ class Shell:
                 rows = VerifiedRows(progress.before(parts))
             else:
                 if self._verifies and not self._signs:
-                    warn_of_unproved_rows(statement)
+                    refuse_unproved_rows(statement)
                 rows = StreamedRows(progress.before(self._ledger.rows_together(statement, **options)))
             for row in rows:
                 count += 1

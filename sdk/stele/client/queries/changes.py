@@ -9,6 +9,7 @@ from datetime import UTC, datetime, timedelta
 from stele.client.errors import Invalid
 from stele.client.times import time_text
 from stele.format.limits import INTEGER_MAX
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.wire.acts import ActPage
 
 COLUMNS = (
@@ -47,11 +48,13 @@ class ChangeFilter:
             "c.block <= ?": self.last_block,
             "c.table_name = ?": self.table,
             'c."key" = ?': self.key,
-            '? IN (c.principal, c.claimed_user, c.context."user")': self.by,
+            '? IN (c.principal, c.claimed_user, CAST(c.context."user" AS STRING))': self.by,
         }
         conditions = {text: value for text, value in filters.items() if value is not None}
         selected = ", ".join(f"c.{quoted(name)}" for name in columns)
         text = f"SELECT {selected} FROM changes(?, ?) AS c"  # noqa: S608
+        if self.by is not None:  # A context whose user is an object names nobody.
+            text = f"{PERMISSIVE} {text}"
         parameters: list[object] = [self.since, self.until, *conditions.values()]
         if conditions:
             text += " WHERE " + " AND ".join(conditions)

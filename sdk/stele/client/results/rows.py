@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import Annotated, Any, TypeVar
 
 import msgspec
@@ -22,7 +21,7 @@ Read = TypeVar("Read", Document, Revision, TransactionDocument)
 
 
 class QueryWarning(UserWarning):
-    """A query has probably not done what was meant, such as comparing a decimal text with a number."""
+    """A query names a field that no document has, or needs attention such as an index."""
 
 
 class QueryNotice(UserWarning):
@@ -98,14 +97,6 @@ def warn(texts: Iterable[str]) -> None:
 
 def notify(text: str) -> None:
     warn_caller(text, QueryNotice)
-
-
-def warn_of_wrapped_parameter(statement: str, parameters: Sequence[object]) -> None:
-    """Warn of `query(statement, (value,))`, a habit from DB-API. Longer tuples fail the parameter count."""
-    if len(parameters) == 1 and isinstance(only := parameters[0], tuple | list) and len(only) == 1:
-        condition = statement.upper().partition("WHERE")[2]
-        if re.search(r"(?:[=<>]|\bLIKE)\s*\?(?!\[)|\?\s*[=<>!]", condition):
-            notify("the parameter is an array of one value: pass the value alone, and write [?] for an array")
 
 
 def rows_of(answer: QueryRows, *, typed: bool) -> Rows:

@@ -40,13 +40,13 @@ from stele.query.values.order import alike, sort_key
 from stele.query.values.static_types import Type
 from stele.query.values.string_agg import string_agg
 from stele.query.values.wrong_types import (
-    WAY_OUT_OF_CAST,
     Comparisons,
     Members,
     check_numbers,
     check_single,
     refuse_numeric,
     typed,
+    way_out_of_cast,
 )
 
 _TAKE_COLLECTIONS = frozenset(("EXISTS", "SIZE", "CARDINALITY"))
@@ -177,7 +177,7 @@ def conversion(binder: Binder, node: Cast) -> Callable[[Value], Value]:
         formats=dialect.formats_as_texts,
     )
     if dialect.refuses_failed_casts or dialect.refuses_wrong_types:
-        return typed(convert, f"this is not a valid {node.type}", WAY_OUT_OF_CAST)
+        return typed(convert, f"this is not a valid {node.type}", way_out_of_cast)
     return convert
 
 

@@ -349,11 +349,9 @@ class ChangeCompiler:
         )
         checks.check_absent(self.binder, node, inner)
         limit = None if node.limit is None else self._compiler.compile(node.limit, scope)
-        keys = [self._compiler.sort_key(each.expression, inner) for each in limited]
+        keys = [self._compiler.sort_key(each.expression, inner, meeting) for each in limited]
         if ranged.is_ordered:
-            meeting = (
-                with_order_check(meeting, keys, limited) if self.dialect.refuses_wrong_types else meeting
-            )
+            meeting = with_order_check(meeting, keys, limited)
             keys = []
 
         def matching(row: Row) -> Iterable[Row]:

@@ -33,7 +33,6 @@ from stele.query.values.indexed import Contents, IndexField
 from stele.query.values.model import Value, is_known, is_number
 from stele.query.values.number_texts import is_number_text
 from stele.query.values.order import sort_text
-from stele.query.values.ranges import others
 from stele.rules.declaration import Field, field_at
 
 _UNDECLARED = Field("OBJECT")
@@ -124,7 +123,7 @@ class EntryMatch(IndexMatch):
     def _field_like(self, place: int, operator: str, value: Value, row: Row) -> Field:
         """The type of `value`. Raises Inexact if values of another type could match it, or fail."""
         contents = self._contents(place, row)
-        if self._compiler.dialect.refuses_wrong_types and contents.within(others([value])):
+        if self._compiler.dialect.refuses_wrong_types and contents.others([value]):
             raise Inexact
         if operator == "<>" or is_number_text(value):
             raise Inexact

@@ -230,9 +230,7 @@ class _OrderedReader:
         if field.path == KEY or not field.is_checked:
             return False
         contents = self._fields[field.place].contents(False)
-        kinds = [each for each in _OF_KINDS if contents.within([each])]
-        if len(kinds) < 2:
-            return False
+        kinds = [each for each in _OF_KINDS if contents.within([each])] if contents.is_mixed else []
         # Statistics also describe other ranges, and documents that have changed since.
         return sum(any(islice(self._read(_part(wanted, field.place, [each])), 1)) for each in kinds) > 1
 

@@ -10,10 +10,9 @@ from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Evaluate, Row, Unbound
 from stele.query.plan.terms import Condition, Terms
-from stele.query.syntax.tree import Collection, In, Literal_, Node, Operation, Parameter, chain
+from stele.query.syntax.tree import Cast, Collection, In, Literal_, Node, Operation, Parameter, chain
 from stele.query.values.model import as_time
 from stele.query.values.names import fold
-from stele.query.values.number_texts import is_number_text
 
 Column = tuple[str, ...]
 PRINCIPAL, CLAIMED_USER, CONTEXT_USER = ("principal",), ("claimed_user",), ("context", "user")
@@ -34,8 +33,6 @@ class _Comparison(NamedTuple):
         value = self.value(row)
         if self.column in _INTEGERS:
             return type(value) is int
-        if self.column == CONTEXT_USER and is_number_text(value):
-            return False  # A context may have that number.
         return type(value) is str and (self.column not in _AUTHORS or type(as_time(value)) is str)
 
 
@@ -74,10 +71,11 @@ def _comparisons(terms: Terms, node: Node, scope: Scope) -> list[_Comparison]:
         case Operation(operator="=" | "<" | "<=" | ">" | ">=", operands=(left, right)):
             if isinstance(left, Literal_ | Parameter):
                 left, right = right, left
-            field = terms.field(left, scope)
+            is_cast = isinstance(left, Cast) and left.type == "STRING" and not left.arguments
+            field = terms.field(left.operand if isinstance(left, Cast) and is_cast else left, scope)
             value = terms.operand(right, scope) if isinstance(right, Literal_ | Parameter) else None
             if field is not None and field.is_exact and value is not None:
                 column = tuple(name if is_quoted else fold(name) for name, is_quoted in field.steps)
-                if column in _INTEGERS or (column in _TEXTS and node.operator == "="):
+                if (column in _INTEGERS and not is_cast) or (column in _TEXTS and node.operator == "="):
                     return [_Comparison(column, value[0])]
     return []

@@ -95,7 +95,7 @@ _FITTING: dict[str, frozenset[type]] = {
     "STRING": _UNKNOWN | {str},
     "BOOL": _UNKNOWN | {bool},
 }
-"""By declared type, the types with which every value of a field can be compared."""
+"""By the static type of a field, the types with which all its values can be compared."""
 
 ALTERNATIVES_MAX = 50
 """Maximum sides of an OR for which indexes are considered."""
@@ -175,9 +175,8 @@ class Terms:
         """Compile the index intervals in which the field `node` may not be comparable with some values."""
         if not self._finds_others:
             return lambda held, values: []
-        given = type_of(node)
-        is_declared = given.is_declared and not (isinstance(node, Name) and node.outer)
-        fitting = _FITTING.get(given.kind, _UNKNOWN) if is_declared else _UNKNOWN
+        may_be_inner = isinstance(node, Name) and node.outer is not None  # Its type is the outer field's.
+        fitting = _UNKNOWN if may_be_inner else _FITTING.get(type_of(node).kind, _UNKNOWN)
         return lambda held, values: [] if fitting.issuperset(map(type, values)) else held.others(values)
 
     def known(self, field: FieldPath) -> Term:

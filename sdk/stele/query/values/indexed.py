@@ -129,6 +129,17 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
         """The parts of `spans` in which the field may have known values."""
         return ranges.intersection(spans, _spans_of_kinds(self.kinds))
 
+    @property
+    def is_mixed(self) -> bool:
+        """Whether the field may have values of several types. A time string is a text."""
+        return self.kinds.bit_count() > 1 and self.kinds != 1 << TIME | 1 << TEXT
+
+    def others(self, values: Sequence[Value]) -> list[Span]:
+        """The spans in which the field may have values of other types than `values`."""
+        if len(values) == 1 and self.kinds == KIND_BITS.get(type(values[0])):  # As for most lookups.
+            return []
+        return self.within(ranges.others(values))
+
     def may_misorder(self, text: str) -> bool:
         """Whether a numeric string and one of the field may sort differently as numbers."""
         shape = number_shape(text)
@@ -213,13 +224,10 @@ class IndexField:
 
         A statement reads these ranges too, so that it raises the same type error as a full scan would.
         """
-        contents = self.contents(False)
-        if len(values) == 1 and contents.kinds == KIND_BITS.get(type(values[0])):  # As for most lookups.
-            return []
         if self.declared in ("number", "time"):
             return ranges.others(values)
         if Timestamp not in map(type, values):
-            return contents.within(ranges.others(values))
+            return self.contents(False).others(values)
         contents = self.contents(True)
         has_digit_texts = contents.has_digit_texts and contents is not ANYTHING
         return contents.within([*ranges.no_times(), *[_DIGIT_TEXTS] * has_digit_texts])

@@ -8,7 +8,7 @@ from typing import Any
 from stele.query.values.decimals import decimal_in, is_numeric
 from stele.query.values.model import Value, shown
 from stele.query.values.order import ABSENT, ARRAY, BAG, BOOLEAN, NUMBER, OBJECT, SCALARS, TEXT, sort_key
-from stele.query.values.wrong_types import WAY_OUT, WrongValue
+from stele.query.values.wrong_types import WrongValue, way_out
 
 _Key = tuple[Any, ...]
 
@@ -56,7 +56,7 @@ def check_kinds(keys: Iterable[_Key]) -> None:
         other, own = min(by_kind), by_kind[max(by_kind)]
         value = shown(own[1]) if own[0] in SCALARS else "a value"
         raise WrongValue(
-            f"{value} is {_KINDS[own[0]]}, which has no order with {_KINDS[other]}. {WAY_OUT}", own
+            f"{value} is {_KINDS[own[0]]}, which has no order with {_KINDS[other]}. {way_out(own[1])}", own
         )
 
 

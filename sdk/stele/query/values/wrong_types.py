@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from stele.query.errors import EvaluationFailed
 from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number, is_numeric
 from stele.query.values.model import MISSING, Binary, Missing, Value, as_time, is_known, kind_of, plain, shown
-from stele.query.values.order import SCALARS, TEXT, order_key, sort_key
+from stele.query.values.order import NUMBER, SCALARS, TEXT, order_key, sort_key
 from stele.query.values.timestamps import Timestamp
 
 _Convert = Callable[[Value], Value]
@@ -30,8 +30,19 @@ _OF_PYTHON: dict[str, Binary] = {
 }
 
 _LEAVE_OUT = "leave out such documents first, as in x IS [NOT] STRING AND … or x IS DISTINCT FROM 'n/a' AND …"
-WAY_OUT = f"Convert the values with CAST(… AS …), or {_LEAVE_OUT}"
-WAY_OUT_OF_CAST = f"Correct the value, or clean it as with REPLACE(x, ',', ''), or {_LEAVE_OUT}"
+
+
+def way_out(*values: Value) -> str:
+    """The advice for values that an operation does not take. A numeric string is not to be left out."""
+    if any(type(each) is str and is_numeric(each) for each in values):
+        return "Convert such texts with CAST(… AS DECIMAL)"
+    return f"Convert the values with CAST(… AS …), or {_LEAVE_OUT}"
+
+
+def way_out_of_cast(value: Value) -> str:
+    if type(value) is str and is_numeric(value):
+        return "To read a number in a text, write CAST(… AS DECIMAL)"
+    return f"Correct the value, or clean it as with REPLACE(x, ',', ''), or {_LEAVE_OUT}"
 
 
 class WrongValue(EvaluationFailed):
@@ -52,6 +63,8 @@ class Comparisons(dict[tuple[type, type], Binary]):
         left, right = types
         if left is right and (left in (int, float) or (left is str and self._symbol in ("=", "<>"))):
             found = _OF_PYTHON[self._symbol]
+        elif types == (Timestamp, str):
+            found = self._of_time_and_text
         elif NUMBER_TYPES.issuperset(types) or _UNKNOWN.intersection(types):
             found = self._unchecked
         else:
@@ -59,8 +72,16 @@ class Comparisons(dict[tuple[type, type], Binary]):
         self[types] = found
         return found
 
+    def _of_time_and_text(self, left: Timestamp, right: str) -> Value:
+        time = as_time(right)
+        if type(time) is not Timestamp:
+            return self._checked(left, right)
+        return _OF_PYTHON[self._symbol](left.instant_ns, time.instant_ns)
 
-def typed(compute: Callable[..., Value], message: str, way_out: str = WAY_OUT) -> Callable[..., Value]:
+
+def typed(
+    compute: Callable[..., Value], message: str, advice: Callable[..., str] = way_out
+) -> Callable[..., Value]:
     """Wrap an operator or function to raise EvaluationFailed for a wrong type, not return MISSING.
 
     The error begins with `message`. A MISSING operand can still give a MISSING result.
@@ -70,7 +91,7 @@ def typed(compute: Callable[..., Value], message: str, way_out: str = WAY_OUT) -
         found = compute(*values)
         if found is MISSING and compute(*[None if each is MISSING else each for each in values]) is MISSING:
             given = [f"{shown(plain(each))} is {kind_of(each)}" for each in values if is_known(plain(each))]
-            raise EvaluationFailed(f"{message}: {', '.join(given)}. {way_out}")
+            raise EvaluationFailed(f"{message}: {', '.join(given)}. {advice(*values)}")
         return found
 
     return certain
@@ -111,7 +132,7 @@ def check_numbers(function: str, values: Iterable[Value]) -> None:
     """Raise WrongValue for the first of the known `values` that is not a number."""
     for each in values:
         if type(each) not in NUMBER_TYPES:
-            message = f"{function} takes numbers, and {shown(each)} is {kind_of(each)}. {WAY_OUT}"
+            message = f"{function} takes numbers, and {shown(each)} is {kind_of(each)}. {way_out(each)}"
             raise WrongValue(message, sort_key(each))
 
 
@@ -177,9 +198,14 @@ class Members:
 
 
 def _never_equal(left: Value, right: Value) -> EvaluationFailed:
-    are_scalars = SCALARS.issuperset((order_key(left)[0], order_key(right)[0]))
-    way_out = WAY_OUT if are_scalars else "Instead, compare single values, or find an element with x IN array"
+    kinds = {order_key(left)[0], order_key(right)[0]}
+    if not SCALARS.issuperset(kinds):
+        advice = "Instead, compare single values, or find an element with x IN array"
+    elif kinds == {NUMBER, TEXT} and is_numeric(left if type(left) is str else str(plain(right))):
+        advice = "Compare them as numbers with CAST(… AS DECIMAL), or as texts with CAST(… AS STRING)"
+    else:
+        advice = way_out()
     return EvaluationFailed(
         f"{kind_of(left)} never equals {kind_of(right)}, and {shown(plain(left))} is compared with "
-        f"{shown(plain(right))}. {way_out}"
+        f"{shown(plain(right))}. {advice}"
     )
