@@ -370,12 +370,13 @@ class _RowEncoder:
         # Only declarations give types, and looking for them takes time. The past may have had declarations.
         is_declared = any(each.declaration is not None for each in ask.tables)
         self._is_typed = is_declared or may_read_past(ask.statement)
-        has_types = ask.codec == "json" and ask.postgres is None
+        self._is_exact = ask.reads_all_digits
+        has_types = ask.codec == "json" and ask.postgres is None and (self._is_typed or not self._is_exact)
         self.of: Callable[[Value], bytes] = self._with_types if has_types else values.row
 
     def _with_types(self, value: Value) -> bytes:
         before, row = self._types, self._values.row(value)
-        if may_have_long_number(row):
+        if not self._is_exact and may_have_long_number(row):
             row, self._types = self._values.row(value := portable(value)), types_of(value)
         else:
             self._types = types_of(value) if self._is_typed else None

@@ -78,7 +78,7 @@ def look_up(
     }
     rows = [*planned.rows(readers, parameters, context)]
     lines = b"" if postgres is None else postgres.columns_line
-    for row in map(portable, rows) if postgres is None else rows:  # There is at most one.
+    for row in rows if postgres or ask.reads_all_digits else map(portable, rows):  # There is at most one.
         lines += values.row(row)
         if postgres is None and (types := types_of(row)) is not None:
             if declaration is None:  # Whether the answer names types then depends on the other tables.

@@ -94,6 +94,9 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     timeout_s: float | None = None
     """The statement's time limit; None for the default."""
 
+    reads_all_digits: bool = False
+    """Whether the client rounds no JSON number, so that a long number need not be a text."""
+
     user: str = ""
     ledger: str = ""
     """The ledger's name, for current_database(). `user` is the principal, for current_user."""

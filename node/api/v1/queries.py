@@ -245,6 +245,7 @@ def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> State
         timeout_s=timeout_s,
         user=stated if stated and call.principal.name == ANONYMOUS.name else call.principal.name,
         ledger=call.names[0],
+        reads_all_digits=(call.header("User-Agent") or "").startswith(("stele-python/", "stele-console")),
     )
 
 
