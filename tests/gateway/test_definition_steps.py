@@ -73,6 +73,12 @@ def test_a_later_failure_names_what_stays_and_is_not_retried(node, monkeypatch, 
     stays, lacks = problem["detail"].split("CREATE INDEX t_c1_key")
     assert ("CREATE TABLE t" in stays, "t_c0_key" in stays, "t_c2_key" in lacks) == (True, True, True)
 
+    monkeypatch.undo()
+    for column in ("c1", "c2"):
+        assert define(node, name, f"ALTER TABLE t ADD UNIQUE ({column})")["tag"] == "ALTER TABLE"
+    with BlockingClient(node.url) as client:
+        assert [each.name for each in client.ledger(name).indexes("t")] == [f"t_c{n}_key" for n in range(3)]
+
 
 def test_a_full_ledger_keeps_the_index_of_a_constraint_that_it_cannot_drop(node, monkeypatch):  # noqa: F811
     with BlockingClient(node.url) as client:

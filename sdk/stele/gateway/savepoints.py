@@ -72,7 +72,7 @@ class Savepoints:
                 NOT_SUPPORTED,
                 "the savepoint cockroach_restart is not supported: CockroachDB's clients take its release "
                 "for the commit, and ignore a failed COMMIT. Use a client for PostgreSQL (golang-migrate: "
-                "the URL pgx4://), and repeat a transaction after the SQLSTATE 40001",
+                "the URL pgx4://)",
             )
         self.has_overflowed = len(self._stack) >= SAVEPOINTS_MAX
         if self.has_overflowed:
