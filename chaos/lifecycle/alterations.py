@@ -12,6 +12,7 @@ from chaos.lifecycle.state import Answers, has_content
 from chaos.lifecycle.world import IS_0_3_OR_LATER, KEYS, OPEN_TABLE, REFERENCED_TABLE, Copy, Impossible, World
 from chaos.model.ledgers import Table
 from stele.client import ConstraintViolation, Invalid, QueryWarning
+from stele.query.syntax.tokens import PERMISSIVE
 
 _KIND = "the past keeps its types"
 _QUESTIONS = (
@@ -101,7 +102,7 @@ def _alter(world: World, table: Table, changes: str) -> None:
     _compare(world, copy, answers)
 
 
-def _ask(copy: Copy, table: Table, seq: int) -> dict[tuple[str, str], tuple[str, object]]:
+def _ask(copy: Copy, table: Table, seq: int) -> dict[tuple[str, str], str]:
     paths: dict[str, tuple[str, dict[str, Any]]] = {
         "AS OF": (f"{table.name} AS OF SEQ {seq}", {}),
         "as_of_seq": (table.name, {"as_of_seq": seq}),
@@ -114,15 +115,13 @@ def _ask(copy: Copy, table: Table, seq: int) -> dict[tuple[str, str], tuple[str,
     }
 
 
-def _answer(copy: Copy, statement: str, **options: Any) -> tuple[str, object]:
-    """The rows as a text that shows types and scales, with the warnings or the error."""
+def _answer(copy: Copy, statement: str, **options: Any) -> str:
+    """The rows as a text that shows types and scales. They may have several types, as in earlier releases."""
     with warnings.catch_warnings(action="ignore", category=QueryWarning):
         try:
-            rows = copy.ledger.query(statement, **options)
-        except Invalid as error:
-            return "refused", str(error)
-    # A warning begins with a line and column, or with the field of an index, and may come in both forms.
-    return repr(rows), sorted({each.partition(": ")[2] for each in rows.warnings})
+            return repr(copy.ledger.query(f"{PERMISSIVE} {statement}", **options))
+        except Invalid:
+            return "refused"
 
 
 def _erased(table: Table, seq: int) -> int:

@@ -33,7 +33,7 @@ class Answers(NamedTuple):
     table: Table
     seq: int
     erased: int
-    found: dict[tuple[str, str], tuple[str, object]]
+    found: dict[tuple[str, str], str]
 
 
 @dataclass

@@ -54,8 +54,8 @@ WRITES: Mapping[str, Callable[[Documents, Any], dict[str, Any]]] = {
 }
 """The documents that a statement changes; None deletes one."""
 
-COMPARES = "DELETE FROM {} AS d WHERE d.n = ?"
-"""This statement is refused if a document has another value than a number in `n`."""
+COMPARES = frozenset(each for each in (*READS, *WRITES) if each.endswith(("d.n = ?", "d.n >= ?")))
+"""These statements are refused if a document has another value than a number in `n`."""
 
 TOTALS = "SELECT COUNT(*) AS n, SUM(d.amount) AS total FROM {} AS d WHERE d.amount >= ?"
 """A provable index answers it from its summaries. The model knows its result only for a declared amount."""
@@ -86,6 +86,8 @@ class ModelWithQueries(ModelInSteps):
         if statement in (*READS, TOTALS):
             seq = self._view(case, ledger, "as_of_seq", "as_of")
             table = self._named(case, ledger, found[0], seq)
+            if table and statement in COMPARES and _has_other_types(_live(table, seq)):
+                case.problems |= {"query-invalid"}
             if case.refused() or table is None:
                 return
             if statement in READS:
@@ -97,7 +99,7 @@ class ModelWithQueries(ModelInSteps):
         table = self._named(case, ledger, found[0])
         changes = WRITES[statement](_live(table, ledger.last), value) if ledger and table else {}
         if table:
-            if statement == COMPARES and _has_other_types(_live(table, ledger.last) if ledger else {}):
+            if statement in COMPARES and _has_other_types(_live(table, ledger.last) if ledger else {}):
                 case.problems |= {"query-invalid"}
             case.problems |= table.forbids(changes)
         if not case.refused() and ledger and table:

@@ -39,10 +39,15 @@ def test_receipts_and_reports_name_write_once_tables(stele, books, policy, tmp_p
     assert found.startswith("postings@")
 
 
-def test_a_query_prints_its_warnings(stele, books):
-    for table, rows in (("postings", [25]), ("t", [])):
-        done = stele("query", books, f"SELECT VALUE 25 FROM {table} WHERE amount > 20", "-o", "json")  # noqa: S608
-        assert (done.code, done.json, "warning" in done.err) == (0, rows, not rows)
+def test_a_query_fails_on_a_wrong_type_and_prints_its_warnings(stele, books):
+    def query(text):
+        return stele("query", books, text, "-o", "json")
+
+    assert query("SELECT VALUE 25 FROM postings WHERE amount > 20").json == [25]
+    assert query("SELECT VALUE 25 FROM t WHERE amount > 20").code != 0
+    assert query("/*+ permissive */ SELECT VALUE 25 FROM t WHERE amount > 20").json == []
+    misspelt = query("SELECT VALUE 25 FROM postings WHERE amuont > 20")
+    assert (misspelt.code, "warning" in misspelt.err) == (0, True)
 
 
 def test_a_document_is_updated(stele, books):

@@ -6,7 +6,7 @@ from itertools import count
 import pytest
 
 from node import limits
-from stele.client import BlockingClient, NotProvable, Put, TrustPolicy, verify_query_receipt
+from stele.client import BlockingClient, Invalid, NotProvable, Put, TrustPolicy, verify_query_receipt
 from stele.verify.errors import InvalidProof
 from tests.client.conftest import url_of
 
@@ -96,3 +96,14 @@ def test_a_receipt_of_a_read_by_key_is_refused_without_advising_an_index(shop):
     with pytest.raises(NotProvable) as refused:
         shop.query_receipt("SELECT n FROM plain BY id WHERE id = ?", "a")
     assert "CREATE PROVABLE INDEX" not in str(refused.value)
+
+
+def test_a_receipt_keeps_permissive_rules_but_a_query_must_ask_for_them(shop, policy):
+    text, hint = "SELECT VALUE COUNT(*) FROM orders WHERE buyer = '1'", "/*+ permissive */ "
+    with pytest.raises(Invalid):
+        shop.query_receipt(text)
+    receipt = shop.query_receipt(hint + text)
+    earlier = receipt.replace(hint.encode(), b"")  # As a release without the checks has made it.
+    for each, warnings in ((receipt, 0), (earlier, 1)):
+        rows = verify_query_receipt(each, policy).rows
+        assert (rows, len(rows.warnings)) == ([0], warnings)

@@ -93,6 +93,8 @@ CASES = [
     ("SELECT VALUE COUNT(*) FROM u JOIN t ON {x} <= y", IDS, NUMBER, [2]),
     ("SELECT VALUE COUNT(*) FROM t, t.x AS e WHERE e = 1", [[1], ["1"]], None, None),
     ("SELECT VALUE CASE {x} WHEN 17 THEN 1 ELSE 0 END FROM t ORDER BY n", IDS, NUMBER, [1, 0, 1]),
+    ("SELECT VALUE STRING_AGG(n, '' ORDER BY {x}) FROM t", TEXTS, NUMBER, ["012"]),
+    ("SELECT VALUE MAX({x}) OVER () FROM t LIMIT 1", TEXTS, NUMBER, [100]),
     ("SELECT VALUE COLL_MAX(x) FROM t", [TEXTS], None, None),
     ("SELECT VALUE (SELECT n FROM t) FROM t AS k", IDS, None, None),
 ]
@@ -140,6 +142,14 @@ def test_the_hint_counts_only_at_the_start_of_a_query(text):
     tables, made = Indexed({"t": {"k": {"x": "17"}}}, {}).tables, plan(text, ["t"])
     with pytest.raises(EvaluationFailed):
         list(made.rows(tables) if made.changes is None else made.changed(tables))
+
+
+@pytest.mark.parametrize("value", ["", "VALUE"])
+def test_except_compares_no_text_with_a_number(value):
+    text = f"SELECT {value} y FROM u EXCEPT SELECT {value} {{x}} FROM t"
+    with pytest.raises(EvaluationFailed, match="CAST"):
+        rows(text.format(x="x"), ["17"])
+    assert rows(text.format(x=NUMBER), ["17"]) == []
 
 
 def test_a_test_for_absence_is_no_misspelling():

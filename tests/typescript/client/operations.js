@@ -57,11 +57,15 @@ test("a query asks for time, and outlasts the call's deadline", async () => {
   await assert.rejects(ledger.query(statement, [], { queryTimeoutMs: -1 }), Invalid);
 });
 
-test("warnings are shown", async (t) => {
+test("wrong types fail, and warnings are shown", async (t) => {
   const warn = t.mock.method(console, "warn", () => {});
   const ledger = await newLedger();
   await ledger.put("t", "k", { price: "9.50" });
-  const statement = "SELECT * FROM t WHERE price > 5";
+  const mistyped = "SELECT * FROM t WHERE price > 5";
+  await assert.rejects(ledger.query(mistyped), Invalid);
+  assert.equal((await ledger.query(`/*+ permissive */ ${mistyped}`)).warnings.length, 0);
+  await ledger.query("ALTER TABLE t ADD price DECIMAL(9, 2)");
+  const statement = "SELECT * FROM t WHERE prices > 5";
   assert.equal((await ledger.query(statement)).warnings.length, 1);
   await all(ledger.rows(statement));
   assert.equal(warn.mock.callCount(), 2);

@@ -33,7 +33,7 @@ from stele.query.execute.resolution import (
 )
 from stele.query.execute.routines import called
 from stele.query.execute.run import Evaluate, Holds, Row, Rows, Run, Step, once_a_run
-from stele.query.execute.sorting import SortKey
+from stele.query.execute.sorting import SortKey, check_values
 from stele.query.execute.strict import Strict
 from stele.query.execute.type_checks import blame_of, may_misorder
 from stele.query.syntax.comparisons import is_one_parameter, is_row
@@ -680,6 +680,8 @@ class Compiler:
         compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
         if node.argument is None or argument is None:
             return lambda values, row: compute(values)
+        if node.function == "STRING_AGG" and isinstance(node.argument, Collection):
+            return self._with_order_check(compute, node.argument.items, scope, rows)
         checks_texts = may_misorder(self.binder, (node.argument,), scope)
         compute = overloads.with_checks(self.binder, node.function, compute, checks_texts=checks_texts)
         blame = blame_of(self.binder, node.argument, argument, scope, rows)
@@ -689,6 +691,19 @@ class Compiler:
                 return compute(values)
             except WrongValue as error:
                 raise blame(error, row) from None
+
+        return checked
+
+    def _with_order_check(
+        self, compute: Callable[[list[Value]], Value], parts: Sequence[Node], scope: Scope, rows: Rows
+    ) -> Callable[[list[Value], Row], Value]:
+        """Wrap STRING_AGG to check its ORDER BY. Its `parts` are the value, the delimiter and the keys."""
+        keys = [(place, self.sort_key(each, scope, rows)) for place, each in enumerate(parts) if place > 1]
+
+        def checked(values: list[Value], row: Row) -> Value:
+            for place, key in keys:
+                check_values([each[place] for each in values], key, row)
+            return compute(values)
 
         return checked
 

@@ -12,7 +12,7 @@ from stele.format.limits import INTEGER_MAX
 from stele.query.execute.run import Evaluate, Row, Rows, Values
 from stele.query.execute.type_checks import Blame
 from stele.query.syntax.tree import Sort
-from stele.query.values.decimals import DeclaredDecimal, digits_of, is_numeric
+from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, digits_of, is_numeric
 from stele.query.values.model import Value
 from stele.query.values.number_texts import check_kinds, check_sorted_texts
 from stele.query.values.order import ABSENT, NUMBER, TEXT, Key, order_key, sort_key
@@ -69,6 +69,12 @@ def check_order(rows: Sequence[Keyed], keys: Sequence[SortKey], row: Row) -> Non
                 check_sorted_texts(column)
         except WrongValue as error:
             raise blame(error, row) from None
+
+
+def check_values(values: Sequence[Value], key: SortKey, row: Row) -> None:
+    """As `check_order`, for the unsorted values of one key."""
+    if key.blame is not None and not NUMBER_TYPES.issuperset(map(type, values)):
+        check_order([([each], None) for each in sorted(map(key.key, values))], [key], row)
 
 
 def with_order_check(rows: Rows, keys: Sequence[SortKey], order: Sequence[Sort]) -> Rows:

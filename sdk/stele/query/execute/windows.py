@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
-from operator import itemgetter
 from typing import Any, NamedTuple, cast
 
 from stele.query.bind import overloads
@@ -12,11 +11,10 @@ from stele.query.bind.scope import Scope
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.frames import Frames, Partition, compile_frames, partition
 from stele.query.execute.run import Evaluate, Row, Rows
-from stele.query.execute.sorting import Keyed, SortKey, check_order, sort
+from stele.query.execute.sorting import Keyed, SortKey, check_order, check_values, sort
 from stele.query.syntax.expressions import AGGREGATES
 from stele.query.syntax.tree import Window
 from stele.query.values.arithmetic import mean
-from stele.query.values.decimals import NUMBER_TYPES
 from stele.query.values.functions import EXTREMES
 from stele.query.values.model import MISSING, Value, is_known, is_number, plain, shown
 from stele.query.values.order import order_key
@@ -78,11 +76,7 @@ def _with_check(compute: _Compute, key: SortKey) -> _Compute:
     """Wrap a windowed MIN or MAX to check the order of the values in the partition."""
 
     def checked(whole: Partition) -> Iterable[Value]:
-        values = [*filter(is_known, map(key, whole.rows))]
-        if not NUMBER_TYPES.issuperset(map(type, values)):
-            check_order(
-                sorted([([key.key(each)], None) for each in values], key=itemgetter(0)), [key], whole.rows[0]
-            )
+        check_values([*map(key, whole.rows)], key, whole.rows[0])
         return compute(whole)
 
     return compute if key.blame is None else checked

@@ -468,7 +468,7 @@ class QueryPlanner:
         if not node.is_bag:
             right = self._renamed(right, node)
         names_of_columns = result_names(node) or ()
-        compared = names_of_columns if self.dialect.refuses_wrong_types and node.operator != "union" else ()
+        is_checked = self.dialect.refuses_wrong_types and node.operator != "union"
         row_type, key = node.inferred.items or ANY, self._row_key(node)
         convert = coercion(row_type) if self.dialect.stores_as_texts else None
 
@@ -478,9 +478,10 @@ class QueryPlanner:
                 lefts, rights = [*map(convert, lefts)], [*map(convert, rights)]
             if self.dialect.stores_as_texts:
                 lefts, rights = alike_rows(lefts, rights)
-            for name in compared:
-                column = [each.get(name) for each in (*lefts, *rights)]
-                overloads.check_at(self.binder, node, check_one_type, column)
+            if is_checked:
+                both = [*lefts, *rights]
+                for column in [[each.get(name) for each in both] for name in names_of_columns] or [both]:
+                    overloads.check_at(self.binder, node, check_one_type, column)
             return combine(node.operator, lefts, rights, keep_all=node.keep_all, key=key)
 
         inner = scope.nested().bound(Variable("_1", scope.width))
