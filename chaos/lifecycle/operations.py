@@ -96,6 +96,7 @@ def import_journal(world: World) -> None:
 
 def _verified_export(world: World) -> VerifiedExport:
     live, key, file = world.live, world.age_key, world.folder / "export.ndjson"
+    file.unlink(missing_ok=True)  # It may be encrypted, or have blocks that a restore has lost.
     if key is None:
         export_journal(live.ledger, file)
         return VerifiedExport(file, TrustPolicy.parse(live.policy))

@@ -191,7 +191,7 @@ groups:
         expr: sum by (instance) (increase(stele_bulk_lines_total{result="refused"}[15m])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} has refused lines of a bulk load, in responses with status 200"
+          summary: "{{ $labels.instance }} has refused lines of a bulk load"
           action: "Check that the sender reads the response's body. Log shippers need stele gateway logs (docs/develop/logs.md)"
       - alert: SteleNoBackup
         # A node of 0.5.0 or earlier knows only what it has sent.

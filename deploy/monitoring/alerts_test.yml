@@ -228,7 +228,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
-              summary: "a has refused lines of a bulk load, in responses with status 200"
+              summary: "a has refused lines of a bulk load"
               action: "Check that the sender reads the response's body. Log shippers need stele gateway logs (docs/develop/logs.md)"
       - {alertname: SteleBulkLinesRefused, eval_time: 25m, exp_alerts: []}
   - name: a receiver stops, another keeps failing, and a third sees a change of leader

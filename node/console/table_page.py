@@ -82,6 +82,8 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         if refused.slug == "forbidden" and protection is not None:  # An auditor sees only the rules.
             rules = await api.get(call, *path, kind=TableInfo)
             return await show(status=refused.status, rules=rules, protection=protection, denied=refused)
+        if refused.slug in ("ledger-importing", "ledger-read-only"):  # The form can still choose a block.
+            return await show(status=refused.status, mistake=refused.detail)
         if not as_of.is_past or (mistake := await _mistake(call, api, as_of, refused)) is None:
             raise
         return await show(status=refused.status, mistake=mistake)
