@@ -352,10 +352,13 @@ def _problems(route: Route) -> dict[str, Any]:
     by_status: dict[int, list[str]] = {}
     for slug in dict.fromkeys(slugs):
         by_status.setdefault(CATALOGUE[slug].status, []).append(slug)
-    return {
+    answers: dict[str, Any] = {
         str(status): {
             "description": "; ".join(f"{slug}: {CATALOGUE[slug].title}" for slug in found),
             "content": {CONTENT_TYPE: {"schema": _PROBLEM_REF}},
         }
         for status, found in sorted(by_status.items())
     }
+    if "422" in answers and route.content is not None and route.body == route.content:  # A load's report.
+        answers["422"]["content"] |= _content(route.content)
+    return answers
