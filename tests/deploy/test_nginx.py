@@ -226,7 +226,7 @@ def test_clients_do_not_notice_a_move(site):
     site.stele("verify", receipt, "--policy", site.folder / "a.policy")
     assert "moved" in site.stele("ledger", "show", "books", at=site.direct("a"))
     with site.client(site.direct("a"), memory=memory) as stale, pytest.raises(Rollback):
-        stale.ledger("books").get("t", "0")
+        stale.ledger("books").get("t", "0", as_of_seq=1)
 
 
 def test_a_sink_follows_a_move_and_refuses_the_source(site, monkeypatch):

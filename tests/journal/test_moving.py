@@ -316,9 +316,10 @@ def test_indexes_follow_the_copy_and_are_ready_when_it_goes_live(pair, monkeypat
         old.create_table("u")
         for key in "ab":
             old.put("u", key, {"n": 1})
-        with pytest.MonkeyPatch.context() as patch, pytest.raises(Conflict):
+        with pytest.MonkeyPatch.context() as patch:
             patch.setattr("node.service.index_builds.IndexBuild.restricts_writes", False)
-            old.create_index("u", "failed", ["n"], unique=True)
+            with pytest.raises(Conflict):
+                old.create_index("u", "failed", ["n"], unique=True)
         old.create_index("u", "late", ["m"])
         for key in "cd":
             old.put("u", key, {"n": 2, "m": 1})

@@ -36,7 +36,7 @@ def move(
 ) -> None:
     """Move a ledger to another cluster while it is in use.
 
-    Copies it, stops its writes briefly, proves the copy, and leaves the source read-only for good. Receipts
+    Copies it, stops its writes briefly, and proves the copy. The source then serves only the past. Receipts
     stay valid. Repeat an interrupted move to finish it.
 
     Parameters
