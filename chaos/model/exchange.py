@@ -50,8 +50,8 @@ class Answer(NamedTuple):
 
     @property
     def problem(self) -> str:
-        """The slug of the problem type; empty for a success, and for the report of a bulk load."""
-        if self.status < 400 or self.body.startswith((b'{"line":', b'{"done":')):
+        """The slug of the problem type; empty for a success, and for the outcomes of a load or batch."""
+        if self.status < 400 or self.body.startswith((b'{"line":', b'{"done":', b'{"outcomes":')):
             return ""
         return str(self.json["type"]).removeprefix("urn:stele:problem:")
 

@@ -55,6 +55,8 @@ def transactions_of(request: Request, answer: Answer) -> Iterator[tuple[Request,
         return
     if len(outcomes) != len(bodies):
         raise Wrong(f"{len(bodies)} transactions have {len(outcomes)} outcomes")
+    if (answer.status == 422) != any("problem" in each for each in outcomes):
+        raise Wrong(f"the status {answer.status} does not fit the outcomes")
     for header, body, outcome in zip(headers, bodies, outcomes, strict=True):
         found = outcome.get("problem") or outcome["committed"]
         # A batch does not say which of its transactions were repeated.

@@ -271,7 +271,9 @@ def _operation(route: Route, queries: Mapping[str, Any]) -> dict[str, Any]:
         operation["parameters"] = parameters
     if route.body is not None:
         operation["requestBody"] = {"required": route.body_required, "content": _content(route.body)}
-    operation["responses"] = _answers(route) | _problems(route)
+    operation["responses"] = responses = _answers(route) | _problems(route)
+    if route.reports_refusals:
+        responses["422"]["content"] |= responses["200"]["content"]
     return operation
 
 
@@ -352,13 +354,10 @@ def _problems(route: Route) -> dict[str, Any]:
     by_status: dict[int, list[str]] = {}
     for slug in dict.fromkeys(slugs):
         by_status.setdefault(CATALOGUE[slug].status, []).append(slug)
-    answers: dict[str, Any] = {
+    return {
         str(status): {
             "description": "; ".join(f"{slug}: {CATALOGUE[slug].title}" for slug in found),
             "content": {CONTENT_TYPE: {"schema": _PROBLEM_REF}},
         }
         for status, found in sorted(by_status.items())
     }
-    if "422" in answers and route.content is not None and route.body == route.content:  # A load's report.
-        answers["422"]["content"] |= _content(route.content)
-    return answers

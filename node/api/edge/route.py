@@ -280,6 +280,9 @@ class Route:
     streams: bool = False
     """The answer is sent in parts. Its length is not known, so HEAD is not supported."""
 
+    reports_refusals: bool = False
+    """Whether the usual response has the status 422 if a part of the request has failed."""
+
     shows_cluster_only: bool = False
     """Whether the response describes only the cluster, and no ledger.
 

@@ -14,7 +14,8 @@ from node.api.edge.context import CONTEXT, member_context, sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate, too_fast
 from node.api.edge.parameters import LedgerQuery
-from node.api.edge.route import Call, Routes
+from node.api.edge.route import Call, Header, Routes
+from node.api.edge.sender import is_python_client
 from node.api.v1 import schemas
 from node.api.v1.repeats import as_repeat
 from node.api.v1.transactions import accepted, check_tables, committed_body, draft_of, log_updates
@@ -25,6 +26,13 @@ from storage.commands import Transact
 from storage.outcomes import Outcome
 
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/batches")
+
+PREFER = Header(
+    "Prefer",
+    "With `outcomes`, the status is 200 even if transactions fail. The sender must read each outcome.",
+    "^outcomes$",
+    "outcomes",
+)
 
 BATCH_OPERATIONS_MAX = 10_000
 _TRANSACTIONS_AT_ONCE = 100
@@ -41,7 +49,8 @@ class _Texts(msgspec.Struct):
     "The outcome of each transaction, in order.",
     permission="write",
     by_table=True,
-    headers=(CONTEXT,),
+    headers=(CONTEXT, PREFER),
+    reports_refusals=True,
     body=schemas.BatchBody,
     body_size_bytes_max=limits.TRANSACTION_SIZE_BYTES_MAX,
 )
@@ -50,9 +59,10 @@ async def post_batch(
 ) -> WholeAnswer[schemas.BatchOutcomes]:
     """Commit many transactions in order, each in a block of its own or not at all.
 
-    If one is malformed or forbidden, none is committed. Each has an idempotency key, so that it can be sent
-    again, in a batch or alone, after a lost response or a `retryable` problem. Each counts for the sender's
-    rate limit. Beyond 8 MiB, the response has no further `data` of updates.
+    If one is malformed or forbidden, none is committed. If one fails otherwise, the outcomes have the status
+    422. Each has an idempotency key, so that it can be sent again, in a batch or alone, after a lost response
+    or a `retryable` problem. Each counts for the sender's rate limit. Beyond 8 MiB, the response has no
+    further `data` of updates.
     """
     batch, documents, canonical = await bodies.transaction(call, schemas.BatchBody)
     if sum(len(each.operations) + len(each.conditions) for each in batch.transactions) > BATCH_OPERATIONS_MAX:
@@ -87,7 +97,10 @@ async def post_batch(
     outcomes += [too_fast(call)] * (len(commands) - len(allowed))
     if (info := writer.store.ledger(call.names[0])) is not None and query.wanted_ledger in (b"", info.id):
         call.ledger_id = info.id
-    return answer(b'{"outcomes":[%b]}' % b",".join(_encoded(call, writer, commands, outcomes)))
+    encoded = _encoded(call, writer, commands, outcomes)
+    reads_outcomes = call.header(PREFER.name) == PREFER.example or is_python_client(call)
+    is_success = reads_outcomes or all(each.startswith(b'{"committed"') for each in encoded)
+    return answer(b'{"outcomes":[%b]}' % b",".join(encoded), status=200 if is_success else 422)
 
 
 def _split_context(text: msgspec.Raw) -> tuple[msgspec.Raw, bytes]:

@@ -121,6 +121,7 @@ class Loads:
     body_required=False,
     content=Content(NDJSON),
     streams=True,
+    reports_refusals=True,
 )
 async def bulk_load(call: Call, query: BulkQuery, config: Config, loads: Loads) -> Response:
     """Load documents as NDJSON, and report the outcome of each line.

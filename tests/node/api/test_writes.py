@@ -100,6 +100,22 @@ def test_a_batch_repeats_a_transaction_that_came_alone(node, ledger):
     assert other["problem"]["type"].endswith("idempotency-key-reused")
 
 
+@pytest.mark.parametrize(
+    ("headers", "status"),
+    [({}, 422), ({"Prefer": "outcomes"}, 200), ({"User-Agent": "stele-python/0.8.0"}, 200)],
+)
+def test_a_batch_with_a_failure_is_no_success_unless_its_sender_reads_outcomes(node, ledger, headers, status):
+    path, key = f"/v1/ledgers/{ledger}/batches", {"idempotency_key": "stored"}
+    (stored,) = transactions(key)
+    refused = {"idempotency_key": "refused", "operations": [{"op": "delete", "table": "cars", "key": "none"}]}
+    answer = node.ask("POST", path, {"transactions": [stored, refused]}, headers)
+    assert (answer.status, [[*each] for each in answer.json["outcomes"]]) == (
+        status,
+        [["committed"], ["problem"]],
+    )
+    assert node.ask("POST", path, {"transactions": [stored]}, headers).status == 200
+
+
 def test_the_ledger_id_of_the_request_applies_to_each_write(node, unwritten):
     answer = node.ask("POST", f"/v1/ledgers/{unwritten}/writes?ledger_id={'0' * 32}", {"writes": [put("a")]})
     assert outcomes(answer) == ["ledger-replaced"]

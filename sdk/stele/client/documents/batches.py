@@ -81,7 +81,8 @@ async def _send(session: LedgerSession, texts: list[bytes], keys: list[str]) -> 
     for attempt in count(1) if texts else ():
         body = b'{"transactions":[%b]}' % b",".join([texts[place] for place in pending])
         try:
-            answer = await session.call(Request("POST", session.path + "/batches", body=body))
+            request = Request("POST", session.path + "/batches", body=body, headers={"Prefer": "outcomes"})
+            answer = await session.call(request)
             outcomes = _outcomes(answer, len(pending))
         except SteleError as error:
             if attempt == 1 and (not error.may_have_happened or isinstance(error, OwnWriteConflict)):
