@@ -5,7 +5,7 @@ import random
 import pytest
 
 from stele.audit import auditor, erased_contents
-from stele.audit.journal_copy import JournalCopy
+from stele.audit.journal_copy import CopyDamaged, JournalCopy
 from stele.audit.state_file import StateFile
 from stele.verify.errors import Mismatch
 from tests.audit.test_auditor import audited, filled, served
@@ -111,3 +111,13 @@ async def test_a_later_change_of_the_copy_is_still_found(tmp_path):
     journal.write_bytes(journal.read_bytes().replace(b"kept", b"lost"))
     with pytest.raises(Mismatch, match="digest"):
         await audited(served(log), tmp_path)
+
+
+async def test_a_damaged_log_of_overwrites_is_moved_away(tmp_path):
+    log = await with_an_erased_secret(tmp_path)
+    await audited(served(log), tmp_path)
+    (tmp_path / "overwrites").write_bytes(b"junk")
+    with pytest.raises(CopyDamaged, match="move it away"):
+        await audited(served(log), tmp_path)
+    (tmp_path / "overwrites").unlink()
+    assert await holds_from_the_start(log, tmp_path)

@@ -33,13 +33,14 @@ class History:
         self.folders = []
 
     def create(self, path):
+        command("checkpoint", "forget", "any", "--local", path)  # Another folder may have had this path.
         self.folders.append(Folder(path))
         self.open(self.folders[-1], at_once=2)
 
     def open(self, folder, at_once=1):
-        command = [sys.executable, Path(__file__).with_name("user.py"), folder.path]
+        program = [sys.executable, Path(__file__).with_name("user.py"), folder.path]
         for _ in range(at_once):
-            user = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            user = subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
             self.stack.enter_context(user)
             self.stack.callback(user.kill)
             folder.users.append(user)
@@ -98,7 +99,6 @@ class History:
         self.folders.remove(folder)
         shutil.rmtree(folder.path)
         if not self.folders or self.random.random() < 0.5:
-            assert command("checkpoint", "forget", "any", "--local", folder.path).code == 0
             self.create(folder.path)
         while folder.users:
             self.send(folder, folder.users[0], count=1)
