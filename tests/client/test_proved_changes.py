@@ -110,16 +110,15 @@ def test_an_unknown_table_has_its_problem(here):
     assert refused.value.problem.slug == "table-unknown"
 
 
-def test_proofs_that_are_unavailable(here, monkeypatch, caplog):
+def test_proofs_that_are_unavailable(here, monkeypatch):
     async def unavailable(*_):
         raise Unavailable("not cosigned")
 
     with monkeypatch.context() as patch:
         patch.setattr(Retentions, "proved_table", unavailable)
         with pytest.raises(Unavailable):
-            here.erase("cars", "b", "all", reason="x", verify=True)
-        here.erase("cars", "b", "all", reason="x")
-        assert "not be proved" in caplog.text
+            here.erase("cars", "b", "all", reason="x")
+        assert here.erase("cars", "b", "all", reason="x", verify=False).versions == [(0, 0)]
     with monkeypatch.context() as patch:
         patch.setattr(Receipts, "proved_block", unavailable)
         with pytest.raises(OutcomeUnknown) as unknown:
@@ -135,15 +134,15 @@ def test_a_role_that_may_only_erase(tmp_path, scope):
             trust = TrustPolicy(admin.create_ledger("shop").verifier_key)
             admin.ledger("shop").create_table("cars")
             admin.ledger("shop").put("cars", "a", {})
-        token, warnings = node.token("eve", "eraser", ledger="shop", **scope), []
+        token = node.token("eve", "eraser", ledger="shop", **scope)
         with BlockingClient(node.url, token=token, trust=trust) as client:
             shop = client.ledger("shop")
             assert shop.retention("cars").keep_days is None
             if scope:
                 with pytest.raises(Forbidden):
-                    shop.erase("cars", "a", "all", reason="x", verify=True)
-            assert shop.erase("cars", "a", "all", reason="x", warn=warnings.append).versions == [(0, 0)]
-        assert len(warnings) == len(scope)
+                    shop.erase("cars", "a", "all", reason="x")
+                node.token("eve", "auditor", ledger="shop")
+            assert shop.erase("cars", "a", "all", reason="x", warn=pytest.fail).versions == [(0, 0)]
 
 
 def test_a_retention_without_its_proof_is_not_returned(here, monkeypatch):

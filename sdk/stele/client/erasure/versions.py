@@ -62,8 +62,8 @@ class Erasures:
 
         With a trust policy, it proves the erasure, and that no requested version has its content. `warn`
         is told what cannot be proved. If the server refuses proofs beforehand, for lack of a role or of
-        cosignatures, the default is to warn and erase, and `verify=True` raises instead. `verify=True` also
-        refuses a repeated `idempotency_key` if the document was written since the first erasure.
+        cosignatures, nothing is erased; `verify=False` erases without a proof. `verify=True` also refuses a
+        repeated `idempotency_key` if the document was written since the first erasure.
 
         Raises Conflict (already erased, or not allowed by the cluster), Invalid, NotFound, OutcomeUnknown,
         VerificationFailed.
@@ -73,10 +73,9 @@ class Erasures:
             raise Invalid(f"a document's key is a str or a UUID, not {type(key).__name__}")
         wanted = versions if isinstance(versions, str) else list(versions)
         repeat_key = idempotency_key_of(idempotency_key)
-        is_verified = self._session.should_verify(verify)
-        before = await self._state_before(table, key, verify, warn) if is_verified else None
-        if before is None:
+        if not self._session.should_verify(verify):
             return await self.send_erasure(table, key, wanted, reason, repeat_key)
+        before = await self._state_before(table, key)
         size, check = before.checkpoint.size, partial(self._check_erased, key, wanted, before, warn)
         try:
             made = await self.send_erasure(table, key, wanted, reason, repeat_key)
@@ -134,25 +133,17 @@ class Erasures:
         self._session.note_written(made.seq)
         return made
 
-    async def _state_before(self, table: str, key: str, verify: bool | None, warn: Warn) -> Proven | None:
-        """Prove a document's state before its erasure.
-
-        If proofs are forbidden or unavailable, warn and return None; with `verify`, raise instead.
-        """
+    async def _state_before(self, table: str, key: str) -> Proven:
+        """Prove a document's state before its erasure. Raises Forbidden, Unavailable."""
         try:
             # Tests the right to read blocks.
             await self._session.call(Request("GET", self._session.path + "/blocks/0"))
             return await self._retention.proved_table(table_name(table), key)
-        except (Forbidden, Unavailable) as error:
-            if not verify:
-                warn(f"the erasure will not be proved: {error}")
-                return None
-            if isinstance(error, Forbidden):
-                error.args = (
-                    "nothing was erased, because the proof of an erasure needs the role auditor or eraser on "
-                    f"all of ledger {self._session.name!r}: ask for that role, or erase without a policy "
-                    "and key",
-                )
+        except Forbidden as error:
+            error.args = (
+                "nothing was erased, because the proof of an erasure needs the role auditor or eraser on "
+                f"all of ledger {self._session.name!r}: ask for that role, or erase without a policy and key",
+            )
             raise
 
     async def _check_erased(
