@@ -88,6 +88,9 @@ class ModelWithQueries(ModelInSteps):
             table = self._named(case, ledger, found[0], seq)
             if table and statement in COMPARES and _has_other_types(_live(table, seq)):
                 case.problems |= {"query-invalid"}
+            sums_undeclared = table and statement == TOTALS and not table.declared.has_fields
+            if table and sums_undeclared and _has_other_types(_live(table, seq), "amount"):
+                case.problems |= {"query-invalid"}
             if case.refused() or table is None:
                 return
             if statement in READS:
@@ -136,8 +139,8 @@ def _check_totals(documents: Documents, least: Fraction, body: bytes) -> None:
         raise Wrong(f"expected {len(amounts)} amounts with the sum {sum(amounts)}")
 
 
-def _has_other_types(documents: Documents) -> bool:
-    return any(data.get("n") is not None and _number(data) is None for data in documents.values())
+def _has_other_types(documents: Documents, field: str = "n") -> bool:
+    return any(type(data.get(field)) not in (int, float, type(None)) for data in documents.values())
 
 
 def _same_rows(expected: list[Any], found: list[Any]) -> None:

@@ -62,20 +62,21 @@ def test_errors_and_receipts_name_the_derived_key(ledger, caplog):
 
 
 def test_each_calling_line_gets_its_warning(ledger, books):
-    query = "SELECT * FROM p WHERE n = ?"
+    ledger.create_table("fees", ["amount INT"])
+    query = "SELECT * FROM fees WHERE amuont = ?"
 
     async def ask():
         async with stele.open_async(books) as other:
-            await other.query(query, (1,))
+            await other.query(query, 1)
 
     with warnings.catch_warnings(record=True) as caught:
         warnings.simplefilter("default")
-        ledger.query(query, (1,))
-        ledger.query(query, (2,))
-        ledger.transact(lambda tx: tx.query(query, (1,)))
+        ledger.query(query, 1)
+        ledger.query(query, 2)
+        ledger.transact(lambda tx: tx.query(query, 1))
         asyncio.run(ask())
         with connect(endpoint_of(books), ledger.name) as connection:
-            connection.cursor().execute(query, [(1,)]).fetchall()
+            connection.cursor().execute(query, [1]).fetchall()
     assert {each.filename for each in caught} == {__file__}
     assert len({each.lineno for each in caught}) == 5
 

@@ -109,7 +109,7 @@ def test_keys_that_are_times_are_found(books):
     books.write([Put("cars", key, {}) for key in (time, "2026-03-01", "7")])
     for value in (f"'{time}'", "DATE '2026-03-01'", "'2026-03-01'", "'7'"):
         for test in ("= {0}", ">= {0}", "<= {0}", "IN ({0})", "BETWEEN {0} AND {0}"):
-            text = "SELECT VALUE key FROM changes() WHERE {} " + test.format(value)
+            text = "/*+ permissive */ SELECT VALUE key FROM changes() WHERE {} " + test.format(value)
             assert books.query(text.format("key")) == books.query(text.format("key || ''")) != []
 
 

@@ -680,8 +680,9 @@ class Compiler:
         compute = overloads.aggregating(self.binder, node.function, node, distinct=node.distinct)
         if node.argument is None or argument is None:
             return lambda values, row: compute(values)
-        if node.function == "STRING_AGG" and isinstance(node.argument, Collection):
-            return self._with_order_check(compute, node.argument.items, scope, rows)
+        given = node.argument.branches[0][1] if isinstance(node.argument, Case) else node.argument  # FILTER
+        if node.function == "STRING_AGG" and isinstance(given, Collection):
+            return self._with_order_check(compute, given.items, scope, rows)
         checks_texts = may_misorder(self.binder, (node.argument,), scope)
         compute = overloads.with_checks(self.binder, node.function, compute, checks_texts=checks_texts)
         blame = blame_of(self.binder, node.argument, argument, scope, rows)
