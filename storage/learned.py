@@ -46,7 +46,7 @@ from storage.ledger_state import LedgerState, TableState, stored_block, stored_b
 UNREADABLE = (InvariantBroken, FormatError, msgspec.MsgspecError, struct.error, ValueError, LookupError)
 """The errors of a damaged row. They only end a survey: the scrub and fsck report damage."""
 
-_VERSION = b"learned-2"
+_VERSION = b"learned-1"
 """Part of the checksum. Change it when `Survey` records other things, so that older rows are ignored."""
 
 _LATER_BLOCKS_MAX = 20_000
@@ -76,6 +76,8 @@ class Learned(msgspec.Struct, frozen=True, array_like=True):
     """By the numbers of table and index."""
     key_surveys: dict[int, tuple[str | None, KeyShapes]] = {}
     """By the number of the table. Release 0.7.0 ignores this member, and drops it when it saves."""
+    has_kinds: bool = False
+    """Whether `surveys` record the kinds of values. Release 0.8.0 drops them, and this member."""
 
 
 def save_learned(disk: Disk, state: LedgerState) -> None:
@@ -87,7 +89,7 @@ def save_learned(disk: Disk, state: LedgerState) -> None:
         if table.key_survey.after != "" and table.revisions > limits.SCAN_LIMIT_MAX
     }
     sizes = state.size, _cleared_size(state), state.examined_size, state.swept_size
-    learned = Learned(*sizes, surveys, of_keys)
+    learned = Learned(*sizes, surveys, of_keys, has_kinds=bool(surveys))
     if learned == Learned(state.size):
         return
     body = msgspec.msgpack.encode(learned)
@@ -131,7 +133,7 @@ def restore_surveys(disk: Disk, state: LedgerState) -> None:
             end = max(end, table.last_seq + 1)
     for table, index in kept_indexes(state):
         saved = learned.surveys.get((table.number, index.number))
-        if saved is not None and saved.types == _types_of(index):
+        if saved is not None and learned.has_kinds and saved.types == _types_of(index):
             survey = Survey(len(saved.contents))
             survey.contents, survey.after = saved.contents, saved.after
             # An unfinished scan will not see the documents that the later blocks have replaced.

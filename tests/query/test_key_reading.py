@@ -283,9 +283,9 @@ def test_a_filter_on_a_text_decodes_only_the_documents_that_have_it(driver):
     committed(write(driver, *[(f"k{n}", {"actor": f"u{n % 50}", "a.b": 1}) for n in range(200)]))
     text = "SELECT COUNT(*) FROM t WHERE actor = ?"
     assert run(driver, text, "u5", prefers_speed=True).documents == 4
-    for other, value in ((text, "5"), (f"{text} AND t.a.b = 1", "nobody")):
-        found = run(driver, other, value, prefers_speed=True)
-        assert (found.documents, found.answer) == (200, scanning(driver, other, value).answer)
+    dotted = f"{text} AND t.a.b = 1"
+    found = run(driver, dotted, "nobody", prefers_speed=True)
+    assert (found.documents, found.answer) == (200, scanning(driver, dotted, "nobody").answer)
     assert run(driver, text.replace("COUNT(*)", "*"), "nobody", prefers_speed=True, scanned_max=100).answer[1]
 
 

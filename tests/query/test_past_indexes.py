@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import product
 from random import Random
 from types import SimpleNamespace
 
@@ -16,6 +17,7 @@ from node.query.codec import codec
 from node.query.reading import Tables
 from node.service import statement_reads
 from node.service.statement_reads import StatementReads
+from stele.query.errors import EvaluationFailed
 from stele.query.plan.statement import plan
 from stele.query.syntax.schema import Index
 from stele.rules.declaration import Field
@@ -65,8 +67,8 @@ def run(replica, text, *, uses_indexes=True, transaction=None, meanwhile=lambda:
         )
         try:
             rows = list(planned.rows(tables))
-        except TableDropped:
-            rows = None
+        except (TableDropped, EvaluationFailed) as error:
+            rows = None if isinstance(error, TableDropped) else "refused"
     return rows, Counter({index: count for (_, index), count in tables.documents_read.items() if count})
 
 
@@ -129,8 +131,8 @@ def test_indexes_show_the_past_as_a_scan_does(seed, monkeypatch):
         if transaction is not None:
             transaction.write(TABLE, "own", b'{"n":1}')
             write(replica, dice)
-        for query in dice.sample(QUERIES, 2):
-            text = query.format(f"cars AS OF SEQ {dice.randrange(1, replica.state.size)}")
+        for query, hint in product(dice.sample(QUERIES, 2), ("", "/*+ permissive */ ")):
+            text = hint + query.format(f"cars AS OF SEQ {dice.randrange(1, replica.state.size)}")
             expected, _ = run(replica, text, uses_indexes=False, transaction=transaction)
             meanwhile = (lambda: write(replica, dice)) if dice.random() < 0.1 else lambda: None
             rows, read = run(replica, text, transaction=transaction, meanwhile=meanwhile)

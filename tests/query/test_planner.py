@@ -94,10 +94,17 @@ def test_an_index_has_the_answers_of_each_condition() -> None:
     for literal in random_queries.LITERALS:
         conditions += [f"x {operator} {literal}" for operator in ("=", "<>", "<", ">=")]
         conditions += [f"x IN ({literal}, 2)", f"{literal} > x", f"NOT x = {literal}"]
+
+    def keys(text: str, indexes: Any) -> list[str] | None:
+        try:
+            return sorted(plan(text, tables, indexes=indexes).rows(node.tables))
+        except QueryError:
+            return None
+
     for condition in conditions:
         text = f"SELECT VALUE id FROM t BY id WHERE {condition}"  # noqa: S608
         found, expected = (
-            sorted(plan(text, tables, indexes=each).rows(node.tables)) for each in (node.indexes, {})
+            [keys(hint + text, each) for hint in ("", "/*+ permissive */")] for each in (node.indexes, {})
         )
         assert found == expected, condition
 

@@ -244,7 +244,7 @@ def test_pages_equal_those_of_a_scan_and_take_one_request(seeds):
             expected, _ = table.answer(text, parameters, way="scan")
             found, _ = table.answer(text, parameters)
             assert sort_key(found) == sort_key(expected), (seed, fields, text, parameters)
-            (read,) = table.reads
+            (read,) = table.reads or [None]  # A wrong type is refused before any read.
             limited += read is not None and read.limit is not None
     assert limited > 2 * seeds
 

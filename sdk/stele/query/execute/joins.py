@@ -177,7 +177,7 @@ class Kept:
         entries.sort(key=itemgetter(0))
         keys, rows, values = ([each[part] for each in entries] for part in range(3))
         has_times = any(type(each) is str and sort_key(each)[1] != each for each in values)
-        shapes = set(map(number_shape, filter(is_number_text, values)))
+        shapes = {number_shape(value) for _, _, value in entries if is_number_text(value)}
         found = run.built[place] = _SortedRows(keys, rows, failed, set(map(type, values)), has_times, shapes)
         return found
 

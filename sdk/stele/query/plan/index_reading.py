@@ -30,7 +30,7 @@ _Pair = tuple[str, Value]
 _PLAIN = Contents()
 _KEYS = Contents(TimeTexts(), has_digit_texts=True, kinds=1 << TEXT)
 _COLLECTIONS = Span((ARRAY,), (ABSENT,))
-_OF_KINDS = [ranges.like_type(each) for each in (False, 0, "", [], {})]
+_OF_KINDS = [ranges.like_type(each()) for each in (bool, int, str, list, dict)]
 _NO_NUMBER_TEXTS = [Span((), NUMBER_TEXTS.low), Span(NUMBER_TEXTS.high, ranges.ANY.high)]
 
 

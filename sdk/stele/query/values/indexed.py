@@ -37,7 +37,7 @@ _NO_DIGIT_TEXTS = [Span((), _DIGIT_TEXTS.low), Span(_DIGIT_TEXTS.high, (ABSENT,)
 _FIRST_S, _LAST_S = -62_135_596_800, 253_402_300_799
 """The first and the last second of the years 1 to 9999, in Unix time."""
 
-KIND_BITS: Final = {type(each): 1 << order_key(each)[0] for each in (False, 0, 0.0, "", [], {})}
+KIND_BITS: Final = {each: 1 << order_key(each())[0] for each in (bool, int, float, str, list, dict)}
 """The bit of `Contents.kinds` for each type of JSON."""
 
 _SHAPES = str.maketrans("123456789", "0" * 9)
