@@ -88,7 +88,7 @@ export interface TransactionOptions extends WriteOptions {
 }
 
 export interface QueryOptions extends ReadOptions, WriteOptions {
-  /** A wrong type or a missing field is an error instead of MISSING. */
+  /** A missing field is an error instead of MISSING. */
   strict?: boolean | undefined;
   /** Prove with a provable index that no row is missing, or throw NotProvable. Needs a trust policy. */
   complete?: boolean | undefined;
