@@ -43,6 +43,22 @@ def test_a_key_with_two_contents_needs_replace(tmp_path, name, text, table, flag
     assert (len(found) > 1, notices) == (True, "")
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        'total_price,cells\n"1,310.75","1,2"\n20.00,"2,10"\n',
+        "price;cells\n9.50;1,2\n3.00;2,10\n",
+        "price;cells\n9.50;1,20\n3.00;2,10\n",
+        "t;cells\na;12,15\nb;7,120\n",
+        't,cells\na,"-3,4"\nb,"2,10"\n',
+    ],
+)
+def test_cells_that_may_be_lists_do_not_become_numbers(tmp_path, text):
+    path = saved(tmp_path, text)
+    assert "--text cells" in refusal(path)
+    assert all("," in each["cells"] for each in loaded(path, text="cells")[0])
+
+
 def test_a_key_with_the_record_number_keeps_both_contents(tmp_path):
     lines = Records(saved(tmp_path, INVOICES), LoadOptions(key_template="{invoice}-{#}"))
     assert [each.key for each in lines] == ["1001-1", "1002-2", "1001-3"]

@@ -14,8 +14,8 @@ Amounts such as `12,50` in a column that has no type yet are loaded as numbers i
 holds:
 
 - The column has a name such as `amount`, or a cell can only be an amount, such as `$5` or `1,234.50`.
-- A cell has a comma, and the file has commas in other amounts or semicolons between its cells, or `--decimal`
-  is given.
+- A cell has a comma, and `--decimal` is given, or the file's other amounts have commas and the same mark.
+- All cells have a comma and two decimals, and the file has semicolons and no decimal points.
 
 Without `--decimal`, the cells of a column show its decimal mark. If they have two readings, as `1.250` has,
 a declared `INT` or the file's other numbers decide. A field with three or more decimals implies a point.
@@ -104,8 +104,10 @@ class Chooser:
         self._declared = {columns[each.name]: each for each in declared if each.name in columns}
         self._held = _held_types(target.documents or ())
         self._file_marks: set[DecimalMark] = set()
-        self._writes_commas = table.delimiter == ";"
+        self._writes_commas = False
         """Whether the file's numbers are known to have commas, so that 1,250 is not a list."""
+        self._takes_cents = False
+        """Whether the file has semicolons and no decimal points, so that 12,50 is not a list."""
         self.doubts: list[str] = []
         """A message for each column that may be numbers as well as text. Its chosen type is text."""
 
@@ -114,10 +116,10 @@ class Chooser:
         table = self._table
         if unknown := sorted(set(self._named) - set(table.names)):
             raise UsageError(f"there is no column {unknown[0]!r}; there are {listed(table.names)}")
-        self._writes_commas |= any(each.marks.has_commas and self._shows_mark(each) for each in profiles)
-        self._file_marks = {
-            mark for each in profiles if self._shows_mark(each) for mark in self._marks(each).shown
-        }
+        self._note_marks(profiles)
+        if table.delimiter == ";" and "." not in self._file_marks:
+            self._takes_cents = True
+            self._note_marks(profiles)
         zone = self._options.zone()
         return [
             column._replace(
@@ -129,6 +131,11 @@ class Chooser:
             )
             for each, column in zip(profiles, map(self._column, profiles), strict=True)
         ]
+
+    def _note_marks(self, profiles: Sequence[Profile]) -> None:
+        certain = [*filter(self._shows_mark, profiles)]
+        self._writes_commas = any(each.marks.has_commas for each in certain)
+        self._file_marks = {mark for each in certain for mark in self._marks(each).shown}
 
     def _date_format(self, column: Column, profile: Profile) -> DateFormat | None:
         """The form of a column that is declared as dates or times, or has cells that fit --date-format."""
@@ -187,7 +194,10 @@ class Chooser:
             return False
         if meaning == "code" or name in self._keys or (self._table.has_schema and not is_told):
             return False
-        is_no_list = profile.marks.has_commas and (is_told or self._writes_commas)
+        marks = profile.marks
+        is_like_others = self._writes_commas and marks.shown <= self._file_marks
+        has_cents = marks.has_only_cents and self._takes_cents
+        is_no_list = marks.has_commas and (is_told or is_like_others or has_cents)
         return meaning == "amount" or profile.shows_money or is_no_list
 
     def _shows_mark(self, profile: Profile) -> bool:

@@ -77,7 +77,7 @@ def _is_money(cell: str, amount: Amount) -> bool:
         return True
     if any(map(str.isalpha, cell)):
         return bool(separators) and len(cell.split()) > 1
-    return bool(amount.currency or (separators and amount.sign == "-"))
+    return bool(amount.currency)
 
 
 class Profile:

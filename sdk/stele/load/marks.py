@@ -22,6 +22,8 @@ class Marks:
         """Whether a cell with two readings is a whole number in only one of them."""
         self.has_given_point = False
         """Whether the column also has numbers of a sheet, which were turned into text with a point."""
+        self.has_only_cents = True
+        """Whether all cells end as 12,50 does."""
         self.has_commas = self.has_integers = self._has_last_zero = False
 
     @property
@@ -33,6 +35,7 @@ class Marks:
         """Note the digits of a cell. Returns whether they are a number with either mark."""
         fitting = [mark for mark in _MARKS if is_numeral(with_point(digits, mark))]
         self.has_commas |= bool(fitting) and "," in digits
+        self.has_only_cents &= digits[-3:-2] == ","
         if is_ambiguous(digits):
             self.ambiguous.add("," if "," in digits else ".")
             self.has_fraction |= not digits.endswith("000")
