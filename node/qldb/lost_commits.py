@@ -78,10 +78,13 @@ class LostCommits:
                 raise self._doubt(lost, "repeat the call")
 
     def note_read(self, session: Session, read: Fingerprint) -> None:
-        """Record a read-only commit: it may be a rerun that has found its first run's write."""
+        """Record a read-only commit: it may be a rerun that has found its first run's write.
+
+        It may also be another thread's read, so a write that begins in the same way is still refused.
+        """
         for lost in self._of_sender(session):
             if lost.session is session and lost.is_rerun_by(read):
-                lost.rerun = read
+                lost.refuses_similar = False
 
     def _doubt(self, lost: _Lost, advice: str) -> QldbError:
         return self._refusal(

@@ -160,9 +160,10 @@ def test_each_lost_response_has_its_own_refusal(node):
     assert [drivers[0].run(BALANCE, each) for each in "12"] == [[70], [70]]
 
 
-def test_nothing_is_refused_after_a_rerun_that_finds_its_write(node):
+def test_a_read_lets_other_payments_pass_but_not_the_rerun(node):
     driver = bank(node, "found")[0]
     pay_unnoticed(driver, 1)
     driver.run(BALANCE, "1")
-    begin_payment(driver, 1).commit()
-    assert driver.run(BALANCE, "1") == [40]
+    begin_payment(driver, 2).commit()
+    refuse_payment(driver, 1)
+    assert [driver.run(BALANCE, each) for each in "12"] == [[70], [70]]
