@@ -59,6 +59,19 @@ def test_cells_that_may_be_lists_do_not_become_numbers(tmp_path, text):
     assert all("," in each["cells"] for each in loaded(path, text="cells")[0])
 
 
+def test_a_last_name_without_its_other_cells_is_not_dropped_as_a_remark(tmp_path):
+    path = saved(tmp_path, "name,amount,note\nAl,5,x\nBo,6,y\nCarl Meier\n")
+    assert "--drop-total" in refusal(path)
+    assert len(loaded(path, drop_total=True)[0]) == 2
+
+
+@pytest.mark.parametrize("table", [None, Declaration((Field("INT", "n"),))])
+def test_a_number_that_a_spreadsheet_has_shortened_is_not_stored(tmp_path, table):
+    path = saved(tmp_path, "t,n\na,4.11111E+15\nb,5.50001E+12\n")
+    assert "all digits" in refusal(path, table)
+    assert loaded(path, number="n")[0][1]["n"] == 5_500_010_000_000
+
+
 def test_a_key_with_the_record_number_keeps_both_contents(tmp_path):
     lines = Records(saved(tmp_path, INVOICES), LoadOptions(key_template="{invoice}-{#}"))
     assert [each.key for each in lines] == ["1001-1", "1002-2", "1001-3"]

@@ -89,6 +89,12 @@ def test_a_time_gets_only_the_zone_that_is_named(tmp_path, kind):
         first_line(path, declaration)
 
 
+@pytest.mark.parametrize("form", ["000-00-0000", r"000\-00\-0000", "00000-0000"])
+def test_a_format_with_groups_keeps_leading_zeros(tmp_path, form):
+    path = workbook(tmp_path, [["t", "ssn"], ["a", (12345678, form)]])
+    assert loaded(path)[0] == [{"t": "a", "ssn": "012345678"}]
+
+
 def test_a_sheet_keeps_its_types(tmp_path):
     path = workbook(
         tmp_path,

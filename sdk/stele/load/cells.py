@@ -29,6 +29,8 @@ It cannot occur in input: no decoded file has a lone surrogate.
 """
 
 TIMESTAMP = Field("TIMESTAMP")
+is_shortened = re.compile(r"[1-9][.,][0-9]{1,5}E\+1[1-9]").fullmatch
+"""Matches the form in which spreadsheets show, and save as CSV, a number of 12 to 20 digits."""
 _EXPONENT_FROM = 1e21
 """The magnitude from which canonical JSON writes numbers with an exponent.
 

@@ -261,6 +261,8 @@ class Chooser:
             return Column(name, "text")
         if verdict == "text":
             self._doubt_odd_cell(profile)
+        elif profile.has_shortened:
+            self._doubt(profile, "may have numbers that a spreadsheet has shortened; export all digits")
         elif verdict == "doubtful":
             self._doubt(profile, "may have codes or versions, like 3.10, +4930 or 1e5")
         elif verdict == "long" and not self._is_exact:

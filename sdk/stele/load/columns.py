@@ -18,6 +18,7 @@ from stele.load.cells import (
     exact_json,
     has_leading_zero,
     is_integer,
+    is_shortened,
     json_number,
     plain_json,
     timestamp_of,
@@ -94,6 +95,8 @@ class Column(NamedTuple):
     def _declared(self, field: Field, cell: str) -> Any:
         """Convert a cell to the stored value of a declared field. OBJECT and ARRAY cells must hold JSON."""
         match field.type:
+            case "DECIMAL" | "INT" if is_shortened(cell):
+                raise ValueError("may be a number that a spreadsheet has shortened; export all digits")
             case "DECIMAL" | "INT" | "FLOAT":
                 return stored_value(field, digits_of(cell, self.decimal_mark, self.notation))
             case "BOOL":

@@ -17,6 +17,7 @@ from stele.load.cells import (
     Nulls,
     has_leading_zero,
     is_numeral,
+    is_shortened,
     is_truth,
     is_zoneless,
     json_number,
@@ -105,6 +106,8 @@ class Profile:
         """Whether every cell is a number or an amount, with either decimal mark."""
         self.shows_money = False
         """Whether any cell can only be an amount, such as $5 or 1,076.00."""
+        self.has_shortened = False
+        """Whether a cell is like 4.11111E+15, which a spreadsheet writes in place of a card number."""
         self.are_truths = True
         self._is_text = False
         self._are_integers = True
@@ -191,6 +194,8 @@ class Profile:
             self._scales.add(len(fraction))
             if "." not in self.marks.shown or (len(fraction) == 3 and not self.marks.ambiguous):
                 self.marks.add(cell)
+        if exponent and is_shortened(cell):
+            self.has_shortened = True
         ends_in_zero = fraction.endswith("0")
         self.has_padded = self.has_padded or has_leading_zero(cell) is not None
         self._has_last_zero = self._has_last_zero or (ends_in_zero and len(fraction) > 1)

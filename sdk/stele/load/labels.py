@@ -128,6 +128,13 @@ def remarks_among(
     return notes[:count]
 
 
+def may_be_cut_record(row: Sequence[str], above: Sequence[str]) -> bool:
+    """Whether a suspected footer row may be a record that has only its name, as in the row above."""
+    text = row[0].strip()
+    has_name_above = bool(above) and not any(map(str.isdigit, above[0]))
+    return has_name_above and text.replace(" ", "").isalpha() and not label_of(text)
+
+
 def is_like_records(row: Sequence[str], records: Sequence[Sequence[str]]) -> bool:
     """Whether a suspected footer row may be data: its first cell resembles the first cells of `records`."""
     names = [each[0] for each in records if each and " " in each[0] and not is_value(each[0])]

@@ -27,7 +27,8 @@ These special cases apply:
   number for an id and loads the row. The first case is a number that stands before the label. The second is
   a whole number of four or more digits, in a column that is not named like an amount.
 - A remark at the end of the file is left out if it has too few cells, or follows an empty line. The report
-  counts it in `left_out`. If its text resembles the names or keys above it, it is in doubt.
+  counts it in `left_out`. It is in doubt if its text resembles the names or keys above it, or if it is a
+  plain text directly below the records.
 - A row that is left out still uses up a number of `{#}`, so the rows after it keep their numbers.
 - Rows of a Parquet file are left out only with `--drop-total`.
 """
@@ -47,6 +48,7 @@ from stele.load.labels import (
     Label,
     is_like_records,
     label_of,
+    may_be_cut_record,
     may_be_name,
     maybe_labelled,
     names_total,
@@ -262,8 +264,8 @@ class Totals:
         if not self._doubted.count:
             return
         message = (
-            f"{name}: these rows may be totals or balances: {self._doubted.text(self._unit)}; give "
-            "--drop-total if all of them are, or --keep-total if they are records"
+            f"{name}: these rows may be totals, balances or remarks: {self._doubted.text(self._unit)}; give "
+            "--keep-total if they are records, or --drop-total if none of them is"
         )
         if self._left_out.count:
             message += (
@@ -299,6 +301,7 @@ class Totals:
                     may_load = len(cells[index]) == len(names) or names[0].casefold() in self._keys
                     follows_total = any(remarks[-1] <= each <= index for each in totals)
                     is_record = may_load and is_like_records(cells[index], cells[: remarks[-1]])
+                    is_record |= index == remarks[-1] and may_be_cut_record(cells[index], cells[index - 1])
                     found[index] = follows_total or not is_record
             for index, is_total in sorted(found.items()):
                 if (is_total and self._may_leave_out) or self._options.drop_total:

@@ -26,6 +26,7 @@ _format_parts = re.compile(
 ).findall
 _CURRENCY_FORMATS = dict.fromkeys(("5", "6", "7", "8", "42", "44"), "$0")
 """The ids of the built-in currency formats, which most workbooks do not define."""
+_pads_with_zeros = re.compile(r'0(["\\ /-]*0)+').fullmatch
 _reference = re.compile(r"([A-Z]{1,3})([0-9]{1,7})").fullmatch
 
 
@@ -40,7 +41,7 @@ class Survey:
     uncomputed: Place | None = None
     """A formula whose result is not in the file."""
     padded: dict[Place, int] = field(default_factory=dict)
-    """The width of each cell whose number format pads with zeros: 5 for the format 00000."""
+    """The width of each cell whose number format pads with zeros: 5 for 00000, and 9 for 000-00-0000."""
     misread: dict[Place, float] = field(default_factory=dict)
     """Numbers in a format such as 0.00 USD, whose letters calamine takes for parts of a date."""
     negative: set[Place] = field(default_factory=set)
@@ -147,7 +148,7 @@ class _SheetReader:
     def __init__(self, formats: dict[str, str]) -> None:
         self.found = Survey()
         self.has_result = False
-        self._paddings = {style: len(code) for style, code in formats.items() if re.fullmatch("00+", code)}
+        self._paddings = {style: code.count("0") for style, code in formats.items() if _pads_with_zeros(code)}
         self._misread = {style for style, code in formats.items() if _has_digits_and_date(code)}
         self._currencies = {style: found for style, code in formats.items() if (found := _currency_in(code))}
         self._row = self._column = -1
