@@ -93,8 +93,9 @@ def dumped(model: Any, path: str) -> Any:
         raise _refused(
             path,
             model,
-            f'{kind.__name__} has a serializer with when_used="json", which would not run, so the journal '
-            'would keep the original value; use when_used="always", or pass a dump of your own',
+            f'{kind.__name__} has json_encoders or a serializer with when_used="json", which would not run, '
+            'so the journal would keep the original value; use a serializer with when_used="always", or pass '
+            "a dump of your own",
         )
     return _restorable(members, path)
 

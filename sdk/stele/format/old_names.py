@@ -30,7 +30,6 @@ MOVED: dict[str, dict[str, str]] = {
     "cli.receipts": {"cli.offline.checks": "verify_receipt_file"},
     "cli.records": {
         "load.records": "*",
-        "load.table_records": "SAMPLE_ROWS_MAX",
         "client.limits": "LINE_SIZE_BYTES_MAX",
         "load.keys": "KeyRule RecordRefused key_rule",
     },

@@ -117,7 +117,8 @@ def _without_rerun(failure: SteleError) -> SteleError:
     error = ConditionFailed(str(failure)) if isinstance(failure, RunAgain) else failure
     error.args = (
         f"{error}. The transaction was not committed, and its function cannot run again, because it uses an "
-        "iterator or file that it may have consumed: read the whole input into a list before transact",
+        "iterator or file that it may have consumed: read the values that it needs into a list before "
+        "transact",
     )
     return error
 

@@ -114,7 +114,6 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "rtrim(text text) text": "rtrim({0}, {1})",
     "left(text int4) text": "left({0}, {1})",
     "length(text) int4": "length({0})",
-    # Under the C collation, only A to Z have cases.
     "lower(text) text": "lower({0})",
     "upper(text) text": "array_to_string([IF(c = 'ß', c, upper(c)) FOR c IN string_split({0}, '')], '')",
     "quote_ident(text) text": _QUOTE_IDENT,
