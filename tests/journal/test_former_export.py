@@ -43,9 +43,10 @@ def test_another_ledger_or_fewer_blocks_are_refused(books, tmp_path, name):
 
 def test_a_longer_export_replaces_a_part_and_erased_contents(books, tmp_path):
     ledger, file = books[0], tmp_path / "export"
-    for former in (b"", b"notes"):
-        file.write_bytes(former)
-        export_journal(ledger, file, 1, 3)
+    file.write_bytes(b"notes")
+    assert refused(ledger, file)
+    file.write_bytes(b"")
+    export_journal(ledger, file, 1, 3)
     export_journal(ledger, file)
     ledger.put("t", "a", {})
     ledger.erase("t", "a", reason="asked for", versions=[0])

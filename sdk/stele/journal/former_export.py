@@ -28,7 +28,7 @@ class _Block(msgspec.Struct):
 class FormerExport:
     """The file that an export will replace, read in step with the new export. Methods raise InputError.
 
-    A file that is missing, or is readable and no export, passes all checks.
+    A file that is missing or empty passes all checks.
     """
 
     def __init__(self, file: str) -> None:
@@ -36,10 +36,12 @@ class FormerExport:
         self._lines = self._read()
         self._hidden_seq: int | None = None
         """A block with a content that the new export withholds."""
+        first = next(self._lines, None)
         try:
-            self._head: ExportHead | None = ExportHead.parse(next(self._lines, b""))
-        except ServerFailed:
-            self._head = None
+            self._head = None if first is None else ExportHead.parse(first)
+        except ServerFailed as error:
+            self.close()
+            raise self._refusal("is not an export") from error
 
     def close(self) -> None:
         self._lines.close()
