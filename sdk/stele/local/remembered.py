@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from stele.client.trust.memory import state_path
-from stele.wire.errors import FolderUnusable
+from stele.common.state_directory import state_directory
+from stele.wire.errors import FolderUnusable, Invalid
 
 
 class JournalEnd(NamedTuple):
@@ -30,7 +30,7 @@ class RememberedFolder:
 
     def __init__(self, folder: str) -> None:
         self.folder = folder
-        self._file = state_path().parent / "folders" / hashlib.sha256(os.fsencode(folder)).hexdigest()
+        self._file = state_directory(Invalid) / "folders" / hashlib.sha256(os.fsencode(folder)).hexdigest()
 
     def read(self) -> dict[str, JournalEnd]:
         """The end of each ledger's journal, by name."""

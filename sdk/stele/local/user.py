@@ -14,12 +14,12 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from stele.client.trust.memory import state_path
 from stele.common.child_process import module_command
 from stele.common.sockets import OutgoingSocket
+from stele.common.state_directory import state_directory
 from stele.local import folder as files
 from stele.local.remembered import RememberedFolder
-from stele.wire.errors import FolderUnusable
+from stele.wire.errors import FolderUnusable, Invalid
 
 _STARTS_MAX = 3
 """Attempts to start the node, which may be killed while it starts."""
@@ -220,7 +220,9 @@ async def _report_of(command: list[str], folder: int, output: int) -> bytes | No
 def _launch(command: list[str], folder: int, report: socket.socket, output: int) -> subprocess.Popen[bytes]:
     # The node serves other programs too, so this program's service manager and tracing are not for it.
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "NOTIFY_SOCKET"))}
-    environment["STELE_STATE_DIR"] = str(state_path().parent.absolute())  # The node changes its directory.
+    environment["STELE_STATE_DIR"] = str(
+        state_directory(Invalid).absolute()
+    )  # The node changes its directory.
     places = [Path(each).absolute() for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
     own = Path(__file__).parents[2]
     if str(own) not in (*site.getsitepackages(), site.getusersitepackages()):

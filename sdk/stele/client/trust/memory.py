@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
-import os
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -27,6 +26,7 @@ from stele.client.limits import (
 )
 from stele.common.files import write_private
 from stele.common.local_paths import local_path
+from stele.common.state_directory import state_directory
 from stele.common.system import lock_file, retry_in_use
 from stele.common.text import decode
 from stele.wire.journal import Departure
@@ -316,18 +316,5 @@ def _put(entries: dict[str, T], key: str, entry: T) -> None:
 
 
 def state_path() -> Path:
-    """The command line's checkpoint file.
-
-    It is in $STELE_STATE_DIR, or the user's state directory. XDG Base Directory 0.8 names the latter.
-    Raises Invalid if $STELE_STATE_DIR is a URL.
-    """
-    own, base = os.environ.get("STELE_STATE_DIR", ""), os.environ.get("XDG_STATE_HOME", "")
-    if own:
-        return Path(local_path(own, Invalid, "set STELE_STATE_DIR to a local folder")) / _FILE
-    if os.path.isabs(base):
-        return Path(base) / "stele" / _FILE
-    try:
-        home = Path.home()
-    except RuntimeError:  # No HOME and no such user, as in some containers, where HOME is then /.
-        home = Path("/")
-    return home / ".local" / "state" / "stele" / _FILE
+    """The command line's checkpoint file. Raises Invalid if $STELE_STATE_DIR is a URL."""
+    return state_directory(Invalid) / _FILE
