@@ -91,7 +91,8 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     # Refuse unknown senders before their form is read, which may be large.
     surroundings = await _surroundings(call, api)
     form = await read_form(call, bodies)
-    statement, parameters = form.get("statement", ""), form.get("parameters", "").strip()
+    statement = form.get("statement", "").replace("\r\n", "\n")  # Browsers send each line break as CR LF.
+    parameters = form.get("parameters", "").strip()
     (ledger,) = call.names
     typed = form.get("as_of", "").strip()
     seconds = form.get("timeout_s", "").strip()

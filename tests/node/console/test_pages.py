@@ -118,6 +118,13 @@ def test_a_query_of_a_wrong_type_names_its_document(node: ServedNode) -> None:
     )
 
 
+def test_a_line_break_in_a_text_is_stored_as_typed(node: ServedNode) -> None:
+    ledger = node.ledger("addresses", "t")
+    form = urlencode({"statement": "INSERT INTO t VALUE {'town': 'a\r\nb'} AT 'k'"})
+    node.ask("POST", f"/console/ledgers/{ledger}/query", form.encode(), {"Origin": node.url})
+    assert node.ask("GET", f"/v1/ledgers/{ledger}/tables/t/documents/k").json["data"] == {"town": "a\nb"}
+
+
 def test_no_parameter_is_rounded(node: ServedNode) -> None:
     node.ledger("sums", "memos")
     size = node.size("sums")
