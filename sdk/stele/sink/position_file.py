@@ -116,7 +116,10 @@ class PositionFile:
             )
             raise
         except LedgerReplaced as error:
-            error.args = (f"{error}. The sink needs a new position file for this",)
+            error.args = (
+                f"{self._path} is not a position of this ledger. If it belongs to another sink, give this "
+                f"sink its own position file. Otherwise: {error}. The sink needs a new position file for this",
+            )
             raise
 
     @contextmanager
