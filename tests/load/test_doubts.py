@@ -72,6 +72,12 @@ def test_a_number_that_a_spreadsheet_has_shortened_is_not_stored(tmp_path, table
     assert loaded(path, number="n")[0][1]["n"] == 5_500_010_000_000
 
 
+def test_numbered_keys_need_a_readable_table_or_replace(tmp_path):
+    path = saved(tmp_path, INVOICES)
+    assert "--replace" in refusal(path, held=None, key_template="april-{#}")
+    assert len(loaded(path, held=None, key_template="april-{#}", replace=True)[0]) == 3
+
+
 def test_a_key_with_the_record_number_keeps_both_contents(tmp_path):
     lines = Records(saved(tmp_path, INVOICES), LoadOptions(key_template="{invoice}-{#}"))
     assert [each.key for each in lines] == ["1001-1", "1002-2", "1001-3"]

@@ -50,6 +50,11 @@ def check_replacements(
 
     The lines are read only if a key may occur twice, or if numbered keys may be in the table.
     """
+    if is_numbered and target.documents is None:
+        raise InputError(
+            f"{name}: keys with {{#}} may replace another file's documents, and you may not read the table; "
+            "ask for the role reader, or give --replace if no other file has this --key-template"
+        )
     held = iter(
         target.scan(hashes.prefix) if is_numbered and target.documents and hashes.prefix is not None else ()
     )

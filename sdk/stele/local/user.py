@@ -221,9 +221,7 @@ def _launch(command: list[str], folder: int, report: socket.socket, output: int)
     # The node serves other programs too, so this program's service manager and tracing are not for it.
     environment = {k: v for k, v in os.environ.items() if not k.startswith(("OTEL_", "NOTIFY_SOCKET"))}
     # The node changes its working directory.
-    environment["STELE_STATE_DIR"] = str(
-        state_directory(Invalid).absolute()
-    )
+    environment["STELE_STATE_DIR"] = str(state_directory(Invalid).absolute())
     places = [Path(each).absolute() for each in environment.get("PYTHONPATH", "").split(os.pathsep) if each]
     own = Path(__file__).parents[2]
     if str(own) not in (*site.getsitepackages(), site.getusersitepackages()):
