@@ -118,7 +118,7 @@ class PositionFile:
         except LedgerReplaced as error:
             error.args = (
                 f"{self._path} is not a position of this ledger. If it belongs to another sink, give this "
-                f"sink its own position file. Otherwise: {error}. The sink needs a new position file for this",
+                f"sink its own position file. Otherwise: {error}. The sink then needs a new position file",
             )
             raise
 
