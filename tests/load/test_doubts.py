@@ -78,6 +78,22 @@ def test_numbered_keys_need_a_readable_table_or_replace(tmp_path):
     assert len(loaded(path, held=None, key_template="april-{#}", replace=True)[0]) == 3
 
 
+@pytest.mark.parametrize(
+    ("days", "flags"),
+    [
+        (("02.03.2026", "14.03.2026"), {}),
+        (("3/2/2026", "3/14/2026"), {}),
+        (("2026-03-02", "14 Mar 2026"), {}),
+        (("02/03/2026", "2026-03-14"), {"date_format": "%d/%m/%Y"}),
+    ],
+)
+def test_declared_dates_in_json_are_read_as_in_a_table(tmp_path, days, flags):
+    path = saved(tmp_path, json.dumps([{"id": n, "day": each} for n, each in enumerate(days)]), "x.json")
+    if flags:
+        assert "--date-format" in refusal(path, DAYS, key="id")
+    assert [each["day"] for each in loaded(path, DAYS, key="id", **flags)[0]] == ["2026-03-02", "2026-03-14"]
+
+
 def test_a_key_with_the_record_number_keeps_both_contents(tmp_path):
     lines = Records(saved(tmp_path, INVOICES), LoadOptions(key_template="{invoice}-{#}"))
     assert [each.key for each in lines] == ["1001-1", "1002-2", "1001-3"]

@@ -26,13 +26,15 @@ from stele.format.errors import CanonicalError
 from stele.format.wording import plural
 from stele.load.cells import exact_json
 from stele.load.columns import stored_document
+from stele.load.dates import DateFormat
 from stele.load.field_names import check_matched
 from stele.load.inference import ROWS_AT_ONCE
+from stele.load.json_dates import date_forms, with_iso_dates
 from stele.load.json_keys import keys_in
 from stele.load.json_values import json_values
 from stele.load.key_hashes import KeyHashes
 from stele.load.keys import KeyRule, RecordRefused, key_rule
-from stele.load.options import DEFAULTS, LoadOptions, format_of
+from stele.load.options import DEFAULTS, LoadOptions, dates_of, format_of
 from stele.load.proposal import Proposal
 from stele.load.replacing import check_replacements
 from stele.load.sources import STANDARD_INPUT, Source, opened, seekable
@@ -96,6 +98,7 @@ class Records:
         self._path, self._options, self._warn = os.fspath(path), options, warn
         self._rule: KeyRule | None = None
         self._target, self._zone = _NO_TARGET, options.zone()
+        self._date_forms: dict[str, DateFormat] = {}
         self.reasons: dict[int, str] = {}
         """Maps record numbers (from 1) to why the client rejected them. Only the earliest are kept."""
         self.inferred: tuple[str, ...] = ()
@@ -280,6 +283,8 @@ class Records:
         document = self._document_in(text, self._target)
         if document is None:
             return None
+        if self._date_forms:
+            document = with_iso_dates(document, self._date_forms)
         try:
             stored: dict[str, Any] = stored_document(declaration, document, self._zone)
             rules_of(declaration).check(stored)
@@ -292,7 +297,18 @@ class Records:
         hashes, declaration = KeyHashes(), self._target.declaration
         if declaration is None:
             hashes.add(keys_in(_whole_values(source), self._rule))
-        else:
+            return hashes
+        self._date_forms = {}
+        try:
+            hashes.add(self._declared_keys(source, declaration))
+        except InputError:
+            # Only a file that does not fit pays for a survey. Lines with "data" are sent unchanged.
+            if self._rule is not None:
+                documents, given = self._json_documents(source), dates_of(self._options)
+                self._date_forms = date_forms(source.name, documents, declaration, given)
+            if not self._date_forms:
+                raise
+            hashes = KeyHashes()
             hashes.add(self._declared_keys(source, declaration))
         return hashes
 
