@@ -1,5 +1,8 @@
 """An erasure that could miss contents of its subject fails before it erases."""
 
+import re
+import shlex
+
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
@@ -77,6 +80,43 @@ def test_a_condition_that_meets_another_type_erases_nothing(books, erase_subject
     assert len(with_contents(books, "t")) == 5
     assert erase_subject("--where=CAST(patient AS TEXT) = ?", '--parameter="17"') == 0
     assert with_contents(books, "t") == ["none", "null", "other"]
+
+
+def advised(error):
+    """The condition and the options that an error offers."""
+    condition, options = re.search(r"(EXISTS \(.*\?\)).*?(--parameter .*?)\. ", str(error)).groups()
+    return condition, shlex.split(options)
+
+
+def test_the_advised_condition_finds_the_subject_in_each_type(books, sql, erase_subject):
+    columns = {"int": "{}", "bigint": "{}", "numeric(9,2)": "{}", "text": "'{}'", "int[]": "'{{{}}}'"}
+    for number, (column, form) in enumerate(columns.items()):
+        sql(f"CREATE TABLE t{number} (id int PRIMARY KEY, patient {column})")
+        sql(f"INSERT INTO t{number} VALUES (1, {form.format(17)}), (2, {form.format(170)})")  # noqa: S608
+    own, others = [17, 17.0, "17", [18, 17], ["17"]], [18, "n/a", True, None, [], [18, "170"]]
+    books.write([Put("t", f"own{at}", {"patient": each}) for at, each in enumerate(own)])
+    books.write([Put("t", f"other{at}", {"patient": each}) for at, each in enumerate(others)])
+    for where, value in [("patient = ?", "17"), ("CAST(patient AS TEXT) = ?", 17), ("? IN patient", 17)]:
+        with pytest.raises(Invalid) as refused:
+            books.plan_erasure(where=where, parameters=[value], reason="asked")
+        condition, options = advised(refused.value)
+    assert (
+        books.plan_erasure(where=condition, parameters=["n/a"] * 2, reason="asked").documents[0].key
+        == "other1"
+    )
+    assert erase_subject("--where", condition, *options) == 0
+    assert with_contents(books, "t") == [f"other{at}" for at in range(len(others))]
+    assert [with_contents(books, f"t{number}") for number in range(len(columns))] == [["2"]] * len(columns)
+    books.put("t", "object", {"patient": {"id": 17}})
+    assert erase_subject("--where", condition, *options) != 0
+
+
+def test_json_in_a_text_is_searched_with_like(books, sql, erase_subject):
+    sql("CREATE TABLE notes (id int PRIMARY KEY, details json)")
+    sql("""INSERT INTO notes VALUES (1, '{"who": "P-17"}'), (2, '{"who": "P-18"}')""")
+    assert erase_subject("--where=details.who = ?", "--parameter=P-17") != 0
+    assert erase_subject("--where=details LIKE ?", '--parameter=%"P-17"%') == 0
+    assert with_contents(books, "notes") == ["2"]
 
 
 def test_a_condition_reads_declared_types(books):

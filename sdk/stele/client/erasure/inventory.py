@@ -45,6 +45,12 @@ _KEYS = (
 _HAS_PREFIX = """"its key" LIKE ? ESCAPE '!' AND"""
 _IS_LISTED = '"its key" IN ? AND'
 _OF_NO_FIELDS = 'SELECT VALUE 1 FROM << 1 >> AS "a row" WHERE '
+_LOSSLESS_ADVICE = (
+    "In an erasure, leave out no documents, and do not compare texts alone, which misses 17.00. "
+    "If the field has several types or is an array, write EXISTS (SELECT 1 FROM doc.patient AS x WHERE "
+    "CAST(x AS TEXT) = ? OR x IS NOT DISTINCT FROM ?), and give the value as a text and then as a number, "
+    """if it is one: --parameter '"17"' --parameter 17. If the field is JSON in a text, search it with LIKE"""
+)
 _is_table_id = re.compile("[A-Za-z0-9_-]+@[0-9]+").fullmatch
 
 
@@ -269,10 +275,7 @@ def _name_condition(error: Invalid, what: str) -> None:
     """
     text = f"{what}: {_position.sub('', str(error))}"
     if error.problem is not None and error.problem.rule == "value":
-        text += (
-            ". A document that is left out is not erased, so prefer to compare texts, as in "
-            "CAST(patient AS TEXT) = ? with a text as the parameter"
-        )
+        text += f". {_LOSSLESS_ADVICE}"
     error.args = (text,)
 
 
