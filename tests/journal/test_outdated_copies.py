@@ -73,6 +73,19 @@ def test_the_source_refuses_each_read_that_the_target_answers(moved):
     assert moved.new.get("accounts", "a").data["balance"] == 5
 
 
+def test_the_source_refuses_each_preview_of_an_erasure_that_the_target_answers(moved):
+    moved.new.put("t", "later", {"patient": "P-2"})
+    for preview in (
+        lambda ledger: ledger.plan_erasure(where="patient = ?", parameters=["P-2"], reason="asked"),
+        lambda ledger: ledger.plan_erasure(prefix="a", reason="asked"),
+        lambda ledger: ledger.plan_versions("accounts", "a", "all", reason="asked"),
+        lambda ledger: ledger.plan_versions("t", "later", "all", reason="asked"),
+    ):
+        with pytest.raises(LedgerReadOnly):
+            preview(moved.old)
+        assert preview(moved.new).documents
+
+
 def test_each_protocol_is_refused(moved):
     node = moved.nodes[0]
     for path in ("documents/k?consistency=snapshot", f"documents/k/attachments/{moved.file.id}/content"):

@@ -25,7 +25,7 @@ from stele.cli.verification import policy_of
 from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApproval, PlannedDocument
 from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
-from stele.client.erasure.subjects import check_not_moved, to_approve
+from stele.client.erasure.subjects import to_approve
 from stele.common.drafts import one_writer
 from stele.common.files import check_writable, is_special, write_private, write_whole
 from stele.format.deprecation import moved
@@ -157,7 +157,6 @@ def erase_subject(
         first = plan(resumed)
         if not first.documents and (list_file is None or not list_file.exists()):
             show_warnings(first)
-            check_not_moved(reached.info())
             complain("no document matches: nothing was erased")
             return Exit.NOT_FOUND
         return _carry_out(reached, first, plan, _Files(list_file, pending), steps, output)

@@ -144,7 +144,7 @@ class Subjects:
         await self._check_selection(selection, has_prefix=prefix is not None)
         is_named = any(isinstance(each, str) and len(each) > 2 and each in reason for each in parameters)
         warnings = ["the reason contains a parameter, and stays in the journal for ever"] if is_named else []
-        warnings += await self._restore_warnings()
+        warnings += await self._check_ledger()
         return await self._plan(selection, await self._inventories.inventory(), resume, warnings)
 
     async def _check_selection(self, selection: Selection, *, has_prefix: bool) -> None:
@@ -216,6 +216,7 @@ class Subjects:
             check_document_key(key)
         except InvalidName as error:
             raise Invalid(str(error)) from error
+        warnings = await self._check_ledger()
         info = await self._tables.table(table_name(table))
         table = table if is_table_id(table) else info.id
         stored = frozenset(each.version for each in await self._inventories.stored(table, key, info.read_seq))
@@ -230,10 +231,13 @@ class Subjects:
             files = StoredTable(ATTACHMENTS_TABLE, system=True, may_read=False, may_erase=False)
             inventory = Inventory([own, files], info.read_seq, datetime.now(UTC))
         selection = Selection(only={(table, key): (wanted, reason)})
-        return await self._plan(selection, inventory, None, await self._restore_warnings())
+        return await self._plan(selection, inventory, None, warnings)
 
-    async def _restore_warnings(self) -> list[str]:
-        if not (await self._session.info()).expiry_paused:
+    async def _check_ledger(self) -> list[str]:
+        """Refuse a new erasure's preview in the source of a move. Returns the warning after a restore."""
+        info = await self._session.info()
+        _check_not_moved(info)
+        if not info.expiry_paused:
             return []
         return [
             "the ledger was restored, and may lack later holds, or the cluster's clock has stepped: ask an "
@@ -348,7 +352,7 @@ class Subjects:
             raise Invalid("a decoded plan lacks its selection: pass it to plan_erasure as `resume`")
         await self._check_copy(plan)
         if not plan.documents:
-            check_not_moved(await self._session.info())
+            _check_not_moved(await self._session.info())
         await self._check_trust()
         erasures, written = await self._lists.blocks_of(extend)
         survey = Survey(self._search, plan.selection, await self._inventories.inventory())
@@ -478,7 +482,7 @@ def _check_reason(reason: str) -> None:
         raise Invalid(f"a reason has 1 to {REASON_LENGTH_MAX} characters")
 
 
-def check_not_moved(info: LedgerInfo) -> None:
+def _check_not_moved(info: LedgerInfo) -> None:
     """Raise LedgerReadOnly if the ledger has moved to another cluster, so that its data here may be stale."""
     if has_left(info.move):
         raise LedgerReadOnly(
