@@ -97,7 +97,8 @@ async def newest(call: Call, api: OwnApi, ledger: str, table: str, query: Events
     (low, high), rows = query.keys(), limits.CONSOLE_PAGE_ROWS
     if query.field:
         condition, value = condition_of(query, None)
-        matches = " OR ".join(map(condition.format, paths := _spellings(query.field)))
+        paths = _spellings(query.field)
+        matches = " OR ".join(f"{each} IS NOT MISSING AND {condition.format(each)}" for each in paths)
         text = (
             'SELECT r.metadata.id AS "key", r.metadata.version, r.data '  # noqa: S608
             f"FROM {quoted(COMMITTED + table)} AS r WHERE r.metadata.id >= ? AND r.metadata.id < ? "

@@ -36,6 +36,8 @@ class SurveyedDocument(Protocol):
 
     has_other_case: bool
 
+    def is_dead_end(self, path: tuple[str, ...]) -> bool: ...
+
     def is_spelled(self, path: tuple[str, ...]) -> bool: ...
 
     def may_have_ion_number(self, path: tuple[str, ...]) -> bool: ...
@@ -65,9 +67,17 @@ class Survey:
     ) -> None:
         """Record which special cases occur in a document's indexed `values`.
 
-        These are the kinds of values, strings that stand for times or numbers, and field names in another
-        letter case.
+        These are the kinds of values, strings that stand for times or numbers, field names in another letter
+        case, and paths that cross an array or a scalar.
         """
+        self._note_values(document, paths, values)
+        for place, value in enumerate(values) if None in values else ():
+            if value is None and len(paths[place]) > 1 and document.is_dead_end(paths[place]):
+                self._set(place, has_dead_ends=True)
+
+    def _note_values(
+        self, document: SurveyedDocument, paths: Sequence[tuple[str, ...]], values: Sequence[Any]
+    ) -> None:
         for place, value in enumerate(values):
             kind = type(value)
             if kind is str and "+" <= value < ":":
@@ -94,7 +104,7 @@ class Survey:
     ) -> None:
         """Survey many documents, given as one list of values for each field.
 
-        The documents must spell names and types as the document `alike` does.
+        The documents must spell names and types as the document `alike` does, and have no dead ends.
         """
         for place, column in enumerate(columns):
             before = [None] * place
@@ -102,11 +112,11 @@ class Survey:
             for value in column:
                 kind = type(value)
                 if "+" <= value < ":" if kind is str else kind is list or kind is dict:
-                    self.note(alike, paths, [*before, value])
+                    self._note_values(alike, paths, [*before, value])
                 else:
                     plain[kind] = value
             for value in plain.values():
-                self.note(alike, paths, [*before, value])
+                self._note_values(alike, paths, [*before, value])
 
     def _note_text(self, place: int, text: str, document: SurveyedDocument, path: tuple[str, ...]) -> int:
         """Record a string that may be a time or a number, and return the bit of its kind."""

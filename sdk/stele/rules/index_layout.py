@@ -59,7 +59,8 @@ class Layout:
         """Extract the key values of many documents, one list per indexed field.
 
         Other members are not decoded. Also returns the positions of the documents that need a `Document`
-        instead, because they have Ion types or may spell a field in another case. Their values are None.
+        instead, because they have Ion types, may spell a field in another case, or have a dead end. Their
+        values are None.
         """
         if self._decode_members is None:
             return [[None] * len(payloads) for _ in self.paths], list(range(len(payloads)))
@@ -107,7 +108,7 @@ def _decoder_of(names: list[str]) -> Callable[[bytes], msgspec.Struct] | None:
 def _member_of(value: Any, name: str) -> Any:
     if type(value) is dict:
         return value.get(name, UNSET)
-    return UNSET if value is UNSET else None
+    return None if value is None else UNSET
 
 
 class Document:
@@ -131,6 +132,11 @@ class Document:
                 return None
             found = found[step] if step in found else self._members_of(found).get(folded(step))
         return found
+
+    def is_dead_end(self, path: tuple[str, ...]) -> bool:
+        """Whether `path` crosses an array or a scalar other than null."""
+        outer = (self.value_at(path[:length]) for length in range(1, len(path)))
+        return any(each is not None and type(each) is not dict for each in outer)
 
     def is_spelled(self, path: tuple[str, ...]) -> bool:
         """Whether `path` matches the document's names case-sensitively. The field must have a value."""

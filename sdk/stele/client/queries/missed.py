@@ -16,6 +16,7 @@ from stele.query.errors import QueryError
 from stele.query.missed import DOTTED, UNPARSED, named_paths, unparsed_warning
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import quoted
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.syntax.tree import Name, sources_in
 
 _SAMPLED_KEYS = 100
@@ -43,7 +44,7 @@ async def missed_warnings(statement: str, ask: Callable[[str], Awaitable[QueryRo
             keys = (await ask(f"SELECT VALUE k FROM {table} AS r BY k LIMIT {_SAMPLED_KEYS}")).rows  # noqa: S608
             if not any(isinstance(key, str) and is_event_key(key) for key in keys):
                 continue
-            found = await ask(f"SELECT VALUE [{counts}] FROM {table} AS r")  # noqa: S608
+            found = await ask(f"{PERMISSIVE} SELECT VALUE [{counts}] FROM {table} AS r")  # noqa: S608
         except SteleError as error:
             if error.slug != "query-invalid":  # Otherwise the name is not a table, or has no such fields.
                 warnings.append(f"records without fields were not looked for in {table}: {error}")

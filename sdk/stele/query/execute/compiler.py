@@ -14,6 +14,7 @@ from stele.query.bind.inference import type_of
 from stele.query.bind.scope import Scope, Variable, key_slot, normal
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.resolution import (
+    DeadEnd,
     FieldName,
     Ranged,
     contested_value,
@@ -26,6 +27,8 @@ from stele.query.execute.resolution import (
     followed,
     index_step,
     inner_or_outer,
+    nothing,
+    refusing,
     resolved_field,
     table_prefix,
     table_value,
@@ -87,6 +90,9 @@ from stele.query.values.wrong_types import Comparisons, WrongValue, check_single
 
 _FAILING = (Call, Case, Cast, In, Like, Object)
 """Node types whose run-time errors get a source position added. Operators are handled separately."""
+
+_TESTS_OF_VALUES = ("NULL", "UNKNOWN", "TRUE", "FALSE")
+"""The words after IS that ask for a value. The others ask for a document's shape, so no path fails there."""
 
 _AGGREGATED_TYPES: dict[str, Container[type]] = {
     **dict.fromkeys(("SUM", "AVG"), NUMBER_TYPES),
@@ -331,6 +337,10 @@ class Compiler:
         return found if self.strict is None else self.strict.field(found, slots, node)
 
     def path(self, node: Path, scope: Scope) -> Evaluate:
+        is_checked = self.dialect.refuses_wrong_types
+        return self._path(node, scope, refusing(self.binder, node, scope) if is_checked else nothing)
+
+    def _path(self, node: Path, scope: Scope, dead_end: DeadEnd) -> Evaluate:
         is_resolved = isinstance(node.root, Name) and node.root.origin is not None
         if is_resolved and isinstance(node.steps[0], Field):
             name, holder = node.steps[0].name, scope.variable(node.root)
@@ -338,7 +348,7 @@ class Compiler:
                 raise self.binder.wrong(not_grouped(name), name)
             if len(node.steps) == 1 and self.strict is None:
                 self._slot(holder.slot)
-                return resolved_field(holder, name)
+                return resolved_field(holder, name, dead_end)
         if isinstance(node.root, Name) and isinstance(node.steps[0], Field):
             checks.check_field(self.binder, node.root, node.steps[0].name, scope)
         root = self._root(node, scope)
@@ -348,7 +358,7 @@ class Compiler:
         absent = None if variable is not None and variable.may_be_unmatched else MISSING
         if variable is not None and variable.is_implied and not scope.in_from and not is_resolved:
             root = table_prefix(self.binder, root, node, variable)
-        steps = [self._step(each, scope) for each in node.steps]
+        steps = [self._step(each, scope, dead_end) for each in node.steps]
         if self.strict is not None:
             steps = [self.strict.step(*each) for each in zip(steps, node.steps, strict=True)]
         if self.dialect.has_exact_values:
@@ -369,15 +379,15 @@ class Compiler:
         of_row = self._slot(variable.slot)
         return lambda row: root(row) if type(plain(row[0].tables[table])) is dict else of_row(row)
 
-    def _step(self, node: Node, scope: Scope) -> Step:
+    def _step(self, node: Node, scope: Scope, dead_end: DeadEnd) -> Step:
         if isinstance(node, Field):
             find = finder(node.name)
-            return lambda value, row: find(value) if type(value) is dict else MISSING
+            return lambda value, row: find(value) if type(value) is dict else dead_end(value, row, True)
         if isinstance(node, Each):
             return each_field if node.of_object else each_element
         if not isinstance(node, Index):
             raise TypeError(f"a path cannot have {type(node).__name__}")
-        return index_step(self.binder, node, self.compile(node.key, scope))
+        return index_step(self.binder, node, self.compile(node.key, scope), dead_end)
 
     # Operators.
 
@@ -546,6 +556,9 @@ class Compiler:
     def is_type(self, node: IsType, scope: Scope) -> Evaluate:
         checks.check_sides(self.binder, (node.operand,), scope)
         has_type = types.has_type(node.type, node.arguments, separates_numbers=self.dialect.separates_numbers)
+        is_guard = self.dialect.refuses_wrong_types and node.type not in _TESTS_OF_VALUES
+        if is_guard and isinstance(node.operand, Path) and key_slot(node.operand, scope) is None:
+            return converted(self._path(node.operand, scope, nothing), has_type)
         return converted(self.operand(node.operand, scope), has_type)
 
     def like(self, node: Like, scope: Scope) -> Evaluate:

@@ -27,6 +27,7 @@ from stele.query.syntax.tree import (
 from stele.query.values.model import MISSING, Bag, Exact, Value, as_whole, is_known, plain
 from stele.query.values.names import fold, in_other_case
 from stele.query.values.order import order_key
+from stele.query.values.wrong_types import no_such_part
 
 
 def finder(name: Name) -> Callable[[dict[str, Value]], Value]:
@@ -225,7 +226,26 @@ def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
     return of_table, f"table {quoted(table)}"
 
 
-def resolved_field(variable: Variable, name: Name) -> Evaluate:
+DeadEnd = Callable[[Value, Row, bool], Value]
+"""The result of a path step on a value of a wrong type. The flag tells a field from an element."""
+
+
+def nothing(value: Value, row: Row, is_field: bool) -> Value:
+    return MISSING
+
+
+def refusing(binder: Binder, node: Path, scope: Scope) -> DeadEnd:
+    """Build the DeadEnd that fails, unless the value is null or missing."""
+
+    def refuse(value: Value, row: Row, is_field: bool) -> Value:
+        if not is_known(value):
+            return MISSING
+        raise binder.failed(f"{field_read(node, scope, row)}{no_such_part(value, is_field=is_field)}", node)
+
+    return refuse
+
+
+def resolved_field(variable: Variable, name: Name, dead_end: DeadEnd = nothing) -> Evaluate:
     """Compile a read of `variable.name`, without checks for ambiguity."""
     slot, may_be_unmatched, find = variable.slot, variable.may_be_unmatched, finder(name)
     text = name.text
@@ -238,7 +258,7 @@ def resolved_field(variable: Variable, name: Name) -> Evaluate:
             return find(value.plain)
         if value is UNBOUND:
             raise Unbound
-        return None if value is None and may_be_unmatched else MISSING
+        return None if value is None and may_be_unmatched else dead_end(value, row, True)
 
     return of_one
 
@@ -265,7 +285,7 @@ def table_prefix(binder: Binder, root: Evaluate, node: Path, variable: Variable)
     return compute
 
 
-def index_step(binder: Binder, node: Index, key: Evaluate) -> Step:
+def index_step(binder: Binder, node: Index, key: Evaluate, dead_end: DeadEnd) -> Step:
     # Other expressions index only arrays, so that the kind of step does not depend on the data.
     names_field = isinstance(node.key, (Literal_, Parameter, Cast))
     if not isinstance(node.key, Literal_):
@@ -285,7 +305,7 @@ def index_step(binder: Binder, node: Index, key: Evaluate) -> Step:
         ):
             message = "an array takes a whole number in […], an object a text: write [CAST(… AS STRING)]"
             raise binder.failed(message, node)
-        return MISSING
+        return dead_end(value, row, type(place) is str) if is_known(place) else MISSING
 
     return at
 

@@ -104,7 +104,7 @@ def order_of(terms: Terms, sorts: Sequence[Sort], scope: Scope, *, may_stop: boo
             return None
         is_checked = terms.may_misorder((sort.expression,), scope)
         found.append(Ordered(field.names, sort.descending, field.steps, 0, terms.sort_key, is_checked))
-        known += [terms.known(field)] if sort.is_implied else []
+        known += [terms.known(sort.expression, field)] if sort.is_implied else []
     return Order(tuple(found), may_stop, tuple(known)) if found else None
 
 

@@ -145,13 +145,20 @@ def distinct(documents: Documents) -> Documents:
             yield key, document
 
 
+class _Watched(IndexField):
+    """A field of a read set. It omits nulls, or each new document without the field would be a conflict."""
+
+    def dead_ends(self) -> list[Span]:
+        return []
+
+
 def _unread(access: Access, row: Row, fields: Sequence[IndexField], wanted: Sequence[Range]) -> list[Range]:
     """Index ranges that were not read, but must be in the transaction's read set to detect conflicts.
 
     They were skipped because of the value types now in the index. A concurrent write of another type, such as
     a numeric string, could change the result.
     """
-    widest = ranges_of(access, row, [IndexField(each.declared, lambda _: ANYTHING) for each in fields])
+    widest = ranges_of(access, row, [_Watched(each.declared, lambda _: ANYTHING) for each in fields])
     read = {(order_key([*equal]), span) for equal, span in wanted}
     found = [each for each in widest if (order_key([*each.equal]), each.span) not in read]
     for number, each in enumerate(access.order):
@@ -185,6 +192,7 @@ class _OrderedReader:
         first, *later = [self._contents(each, wanted) for each in self._access.order]
         run.doubts_order |= bool(loose) or ANY_SHAPE in [each.number_shape for each in (first, *later)]
         run.doubts_order |= any(self._is_mixed(each, wanted) for each in self._access.order)
+        run.doubts_order |= any(map(self._has_dead_ends, self._access.order))
         sorts_ties = any(map(_misplaces, later))
         if not (loose or sorts_ties or _misplaces(first)):
             return self._read(wanted)
@@ -224,6 +232,10 @@ class _OrderedReader:
                 return _PLAIN
         found = held.contents(True)
         return found if is_quoted(field.steps) else structs.replace(found, has_other_case=False)
+
+    def _has_dead_ends(self, field: Ordered) -> bool:
+        is_nested = field.is_checked and len(field.path) > 1
+        return is_nested and self._fields[field.place].contents(True).has_dead_ends
 
     def _is_mixed(self, field: Ordered, wanted: Sequence[Range]) -> bool:
         """Whether the ranges may have values of several types in a field."""

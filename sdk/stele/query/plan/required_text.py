@@ -37,6 +37,6 @@ def required_text(
             value = operand[0](row)
         except EvaluationFailed:  # The filter raises it again.
             return None
-        return Needle(value, None if declared else field.names[-1]) if type(value) is str else None
+        return Needle(value, () if declared else field.names) if type(value) is str else None
 
     return text

@@ -171,6 +171,14 @@ class Terms:
     def may_misorder(self, operands: Sequence[Node], scope: Scope) -> bool:
         return may_misorder(self._compiler.binder, operands, scope)
 
+    def may_dead_end(self, node: Node, field: FieldPath) -> bool:
+        """Whether reading the field `node` fails if its path crosses an array or a scalar."""
+        return self._finds_others and len(field.names) > 1 and not type_of(node).is_declared
+
+    def _dead_ends(self, node: Node, field: FieldPath) -> Callable[[IndexField], list[Span]]:
+        """Compile the index intervals in which the path of the field `node` may fail."""
+        return (lambda held: held.dead_ends()) if self.may_dead_end(node, field) else lambda held: []
+
     def _others(self, node: Node) -> Callable[[IndexField, list[Value]], list[Span]]:
         """Compile the index intervals in which the field `node` may not be comparable with some values."""
         if not self._finds_others:
@@ -179,13 +187,14 @@ class Terms:
         fitting = _UNKNOWN if may_be_inner else _FITTING.get(type_of(node).kind, _UNKNOWN)
         return lambda held, values: [] if fitting.issuperset(map(type, values)) else held.others(values)
 
-    def known(self, field: FieldPath) -> Term:
+    def known(self, node: Node, field: FieldPath) -> Term:
         """The term for `field IS NOT NULL`, which also excludes missing fields."""
+        dead_ends = self._dead_ends(node, field)
         return Term(
             field.names,
             f"{self._name(field)} IS NOT NULL",
             frozenset(),
-            spans=lambda row, held: [ranges.KNOWN],
+            spans=lambda row, held: [ranges.KNOWN, *dead_ends(held)],
         )
 
     def _field(self, node: Node, scope: Scope) -> FieldPath | None:
@@ -258,7 +267,7 @@ class Terms:
             may_fail = checks_texts and is_number_text(value) and held.contents(False).may_misorder(value)
             return [*found, *others(held, [value]), *[NUMBER_TEXTS] * may_fail]
 
-        yield _range(field, text, slots, spans)
+        yield self._range(left, field, text, slots, spans)
 
     def _among(self, node: In, scope: Scope) -> Iterator[Term]:
         field = self.field(node.operand, scope)
@@ -306,8 +315,10 @@ class Terms:
         found = Term(field.names, text, slots, values, is_single=is_single and not elsewhere)
         if is_key or not self._finds_others:
             return found
-        others = self._others(node)
-        return found._replace(others=lambda row, held: others(held, [*map(held.taken, candidates(row))]))
+        others, dead_ends = self._others(node), self._dead_ends(node, field)
+        return found._replace(
+            others=lambda row, held: [*others(held, [*map(held.taken, candidates(row))]), *dead_ends(held)]
+        )
 
     def _like(self, node: Like, scope: Scope) -> Iterator[Term]:
         field = self.field(node.operand, scope)
@@ -332,7 +343,16 @@ class Terms:
             found = ranges.exactly(prefix) if is_whole else ranges.beginning_with(prefix)
             return [found, *ranges.others([text])] if has_others else [found]
 
-        yield _range(field, f"{self._name(field)} LIKE ?", slots | others, spans)
+        yield self._range(node.operand, field, f"{self._name(field)} LIKE ?", slots | others, spans)
+
+    def _range(self, node: Node, field: FieldPath, text: str, slots: frozenset[int], spans: Spans) -> Term:
+        dead_ends, elsewhere = self._dead_ends(node, field), [ranges.exactly(None)] * field.may_be_elsewhere
+        return Term(
+            field.names,
+            text,
+            slots,
+            spans=lambda row, held: [*spans(row, held), *elsewhere, *dead_ends(held)],
+        )
 
     def _alternatives(self, node: Operation, scope: Scope) -> Iterator[Term]:
         """Yield one combined index condition for each field that every branch of an OR restricts.
@@ -405,12 +425,6 @@ def _of_type(find: Spans, example: Value) -> Spans:
         return ranges.intersection(find(row, held), held.like_type(example))
 
     return spans
-
-
-def _range(field: FieldPath, text: str, slots: frozenset[int], spans: Spans) -> Term:
-    if field.may_be_elsewhere:
-        return Term(field.names, text, slots, spans=lambda *given: [*spans(*given), ranges.exactly(None)])
-    return Term(field.names, text, slots, spans=spans)
 
 
 def _any_of(terms: Sequence[Term]) -> Term:

@@ -124,6 +124,8 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
     """Has the bit `1 << kind` for each kind of `order_key` in the field. Time strings count as TIME."""
     number_shape: str = ""
     """The common `number_shape` of the numeric strings; empty if there are none."""
+    has_dead_ends: bool = False
+    """The path of a nested field crosses an array or a scalar in a document, which is indexed as null."""
 
     def within(self, spans: Sequence[Span]) -> list[Span]:
         """The parts of `spans` in which the field may have known values."""
@@ -152,7 +154,7 @@ class Contents(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 ALL_KINDS: Final = (1 << ABSENT) - 1
-ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True, ALL_KINDS, ANY_SHAPE)
+ANYTHING: Final = Contents(TimeTexts(), True, True, True, True, True, ALL_KINDS, ANY_SHAPE, True)
 """The worst-case statistics of an indexed field: it may hold every kind of value."""
 
 Declared = Literal["", "number", "time", "inside"]
@@ -231,6 +233,10 @@ class IndexField:
         contents = self.contents(True)
         has_digit_texts = contents.has_digit_texts and contents is not ANYTHING
         return contents.within([*ranges.no_times(), *[_DIGIT_TEXTS] * has_digit_texts])
+
+    def dead_ends(self) -> list[Span]:
+        """The index ranges of the documents in which the path of this nested field may fail."""
+        return [ranges.exactly(None)] * self.contents(False).has_dead_ends
 
     def equal(self, value: Value) -> Matches:
         """The index values and ranges for `field = value`. First coerce `value` with `taken()`."""

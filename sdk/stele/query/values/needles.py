@@ -16,16 +16,18 @@ _SEARCHED_SIZE_BYTES_MAX = 64
 class Needle(Struct, frozen=True, array_like=True):
     """Matches the documents in which a member may be `text`.
 
-    With `name`, it also matches those in which a member of that name, in any case, is neither a string nor
-    null, because comparing such a value with `text` is an error.
+    It also matches those in which comparing the field at `path` with `text` may fail: a member with its last
+    name, in any case, is neither a string nor null, or one with an earlier name neither an object nor null.
     """
 
     text: str
-    name: str | None = None
+    path: tuple[str, ...] = ()
 
     def search(self) -> Callable[[bytes, int], object]:
         """A function (bytes, offset of canonical JSON in them) whose result is true for a match."""
         wanted = re.escape(canonicalize(self.text)[:_SEARCHED_SIZE_BYTES_MAX])
-        if self.name is not None:
-            wanted = b':(?:%b|[^"n](?<=(?i:%b):.))' % (wanted, re.escape(canonicalize(self.name)))
+        if self.path:
+            *outer, last = [re.escape(canonicalize(name)) for name in self.path]
+            wrong = [b'[^"n](?<=(?i:%b):.)' % last, *[b"[^{n](?<=(?i:%b):.)" % name for name in outer]]
+            wanted = b":(?:%b)" % b"|".join([wanted, *wrong])
         return re.compile(wanted).search

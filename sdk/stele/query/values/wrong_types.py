@@ -45,6 +45,18 @@ def way_out_of_cast(value: Value) -> str:
     return f"Correct the value, or clean it as with REPLACE(x, ',', ''), or {_LEAVE_OUT}"
 
 
+def no_such_part(value: Value, *, is_field: bool) -> EvaluationFailed:
+    """The error for a path that takes a field, or else an element, of a value that cannot have one."""
+    if not is_field:
+        advice = "Read one value or many with x[*], or leave out such documents with x IS LIST AND …"
+    elif isinstance(value, list):
+        advice = "Search its elements, as in ? IN x[*].id, which also reads a single object"
+    else:
+        advice = "Test the type first, as in x IS STRING AND x = ? OR x IS NOT STRING AND ? IN x[*].id"
+    part = "a field" if is_field else "an element"
+    return EvaluationFailed(f"the path takes {part} of {kind_of(value)}. {advice}")
+
+
 class WrongValue(EvaluationFailed):
     """An aggregate or a sort has met a wrong value, whose `order_key` or `sort_key` is `key`."""
 
