@@ -72,6 +72,7 @@ CASES = [
     ("SELECT VALUE AVG({x}) FROM t", [1] * 600 + [True], "CAST(x AS INT)", [1]),
     ("SELECT VALUE MAX({x}) FROM t", ["100"] + ["9"] * 1_100, NUMBER, [100]),
     ("SELECT VALUE SUM(CAST({x} AS DECIMAL)) FROM t", MIXED, CLEANED, [1380]),
+    ("SELECT VALUE COUNT(NULLIF({x}, 17)) FROM t", IDS, NUMBER, [1]),
     ("SELECT VALUE SUM({x} * 2) FROM t", MIXED, CLEANED, [2760]),
     ("SELECT VALUE n FROM t WHERE {x} = 17 ORDER BY n", IDS, NUMBER, [0, 2]),
     ("SELECT VALUE n FROM t WHERE {x} = '17' ORDER BY n", IDS, "CAST(x AS STRING)", [0, 2]),

@@ -43,6 +43,7 @@ from stele.query.values.wrong_types import (
     Comparisons,
     Members,
     check_numbers,
+    check_placeholder,
     check_single,
     refuse_numeric,
     typed,
@@ -205,7 +206,8 @@ def called(binder: Binder, node: Call, function: Function) -> Overload:
     if node.function in COMPARING:
         # In a query, NULLIF(x, 'n/a') removes a placeholder from values of another type.
         takes_any = node.function == "NULLIF" and not binder.dialect.refuses_ambiguity
-        compute = _of_alike(compute if takes_any else binder.dialect.comparing(compute))
+        checked = _with_placeholder(compute) if binder.dialect.refuses_wrong_types else compute
+        compute = _of_alike(checked if takes_any else binder.dialect.comparing(compute))
     if node.function == "CONCAT":
         return Overload(compute, [as_text] * len(node.arguments))
     conversions = [
@@ -306,6 +308,14 @@ def _of_values(compute: Callable[..., Value], message: str) -> Callable[..., Val
         return compute(left, right)
 
     return compare
+
+
+def _with_placeholder(null_if: Binary) -> Binary:
+    def compute(value: Value, placeholder: Value) -> Value:
+        check_placeholder(value, placeholder)
+        return null_if(value, placeholder)
+
+    return compute
 
 
 def _of_alike(compute: Callable[..., Value]) -> Callable[..., Value]:

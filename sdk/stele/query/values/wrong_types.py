@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable
 from stele.query.errors import EvaluationFailed
 from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number, is_numeric
 from stele.query.values.model import MISSING, Binary, Missing, Value, as_time, is_known, kind_of, plain, shown
-from stele.query.values.order import NUMBER, SCALARS, TEXT, order_key, sort_key
+from stele.query.values.order import NUMBER, SCALARS, TEXT, equals, order_key, sort_key
 from stele.query.values.timestamps import Timestamp
 
 _Convert = Callable[[Value], Value]
@@ -40,6 +40,8 @@ def way_out(*values: Value) -> str:
 
 
 def way_out_of_cast(value: Value) -> str:
+    if isinstance(value, list):
+        return "Search arrays with IN, as in x IS LIST AND ? IN x OR x IS NOT LIST AND CAST(x AS STRING) = ?"
     if type(value) is str and is_numeric(value):
         return "To read a number in a text, write CAST(… AS DECIMAL)"
     return f"Correct the value, or clean it as with REPLACE(x, ',', ''), or {_LEAVE_OUT}"
@@ -138,6 +140,14 @@ def check_one_type(values: Iterable[Value]) -> None:
     for each in known:
         if type(each) is not type(first) and order_key(first)[0] != order_key(each)[0]:
             raise _never_equal(first, each)
+
+
+def check_placeholder(value: Value, placeholder: Value) -> None:
+    """Raise EvaluationFailed if NULLIF would keep a value only because one of two equal numbers is a text."""
+    if (type(value) is str) != (type(placeholder) is str) and equals(
+        as_number(value), as_number(placeholder)
+    ) is True:
+        raise _never_equal(value, placeholder)
 
 
 def check_numbers(function: str, values: Iterable[Value]) -> None:
