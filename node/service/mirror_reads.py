@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from functools import cached_property
 
 import msgspec
@@ -40,10 +40,18 @@ class MirrorReads:
         if past.end is None or past.end.time_us is None:
             return []
         reach = await self.reach(past.end.time_us)
-        if reach.is_reached and reach.is_exact:
-            return []
-        reason = _NOT_EXACT if reach.is_reached else _NOT_REACHED
-        return [f"changes() may lack changes of mirrored tables: {reason}"]
+        is_doubtful = reach.is_reached and not reach.is_exact
+        return [f"changes() may lack changes of mirrored tables: {_NOT_EXACT}"] if is_doubtful else []
+
+    async def check_period(self, past: JournalRange, tables: Collection[str] | None) -> None:
+        """Raise Problem if commits of these `tables`, or of any for None, may yet arrive for a period."""
+        if past.end is None or past.end.time_us is None:
+            return
+        asked = self._source_times.tables if tables is None else tables
+        if any(map(self._is_mirrored, asked)) and not (await self.reach(past.end.time_us)).is_reached:
+            detail = f"the changes of mirrored tables cannot be listed up to that end yet: {_NOT_REACHED}"
+            advice = "Give an earlier end, or none for all that is recorded, or check that the source runs"
+            raise Problem("query-invalid", f"{detail}. {advice}")
 
     async def gap_warnings(self, past: JournalRange, recorded: range, tables: set[str] | None) -> list[str]:
         """Return a warning if some tables were not mirrored throughout a period.

@@ -523,6 +523,7 @@ class StatementReads:
     async def _changes(self, wanted: WalkChanges) -> Page:
         past = wanted.past
         changes = await self._journal(past)
+        await self._mirrors.check_period(past, wanted.walk.tables)
         if self.transaction is not None and not wanted.after and (past.end is None or past.end.seq is None):
             self.transaction.read_catalogue()
             for table in tables_of(self.view):

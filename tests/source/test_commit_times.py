@@ -53,6 +53,8 @@ def test_changes_during_an_outage_have_their_commit_time(mirror, tmp_path):  # n
     assert "PostgreSQL" in heading
     assert "claimed user ada" in heading
     assert line.endswith("v: 1 → 10")
-    for since, until, values in ((calm, during, [10]), (during, later, [20]), (later, now(), [30])):
-        found = stele("changes", name, "--since", since, "--until", until, "-o", "json").json
+    for since, until, values in ((calm, during, [10]), (during, later, [20]), (later, None, [30])):
+        end = ("--until", until) if until else ()
+        found = stele("changes", name, "--since", since, *end, "-o", "json").json
         assert [each["after"]["v"] for each in found] == values
+    assert stele("changes", name, "--since", later, "--until", now()).code != 0

@@ -40,7 +40,11 @@ def test_commits_keep_their_times_across_an_outage(mirror, monkeypatch):
     with pytest.raises(Invalid, match="not yet"):
         ledger.query(total.format("SOURCE TIME"), during)
     assert ledger.query(total.format("TIME"), during).warnings
-    assert ledger.query("SELECT * FROM changes(?, ?)", calm, during).warnings
+    for condition in ("TRUE", "table_name = 't'"):
+        with pytest.raises(Invalid, match="not yet"):
+            ledger.query(f"SELECT * FROM changes(?, ?) WHERE {condition}", calm, during)
+    assert not ledger.query("SELECT * FROM changes(?, ?) WHERE table_name = 'own'", calm, during).warnings
+    assert ledger.query("SELECT * FROM changes(?)", calm) == []
     mirror.follow()
 
     for time, wanted in ((calm, 6), (during, 30), (later, 20)):
