@@ -21,7 +21,7 @@ from node.api.edge.gate import Gate
 from node.api.edge.parameters import TimedQuery, ViewQuery, field_problem
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, JSON, NDJSON, Call, Content, Header, Routes
-from node.api.edge.sender import HttpSender
+from node.api.edge.sender import HttpSender, is_python_client
 from node.api.v1.query_answers import answer_rows, streamed
 from node.api.v1.schemas import QueryBody, SignedDocument, StatementBody
 from node.background import on_thread
@@ -245,7 +245,7 @@ def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> State
         timeout_s=timeout_s,
         user=stated if stated and call.principal.name == ANONYMOUS.name else call.principal.name,
         ledger=call.names[0],
-        reads_all_digits=(call.header("User-Agent") or "").startswith(("stele-python/", "stele-console")),
+        reads_all_digits=is_python_client(call) or call.header("User-Agent") == "stele-console",
     )
 
 

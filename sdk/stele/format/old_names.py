@@ -200,7 +200,7 @@ MOVED: dict[str, dict[str, str]] = {
         "query.bind.scope": "holders key_slot normal",
     },
     "query.exclude": {"query.execute.columns": "*"},
-    "query.execute.doubts": {"query.execute.type_warnings": "*"},
+    "query.execute.doubts": {"query.execute.suspects": "*"},
     "query.execute.joins": {"query.execute.run": "LOOKUP_DOCUMENTS"},
     "query.execute.sets": {"query.execute.grouping": "Grouping"},
     "query.execute.typed": {"query.postgres.compiler": "*"},
@@ -224,7 +224,7 @@ MOVED: dict[str, dict[str, str]] = {
     "query.other_databases": {"query.syntax.other_databases": "*"},
     "query.parser": {"query.syntax.parser": "*", "query.syntax.tokens": "TEXT_SIZE_MAX"},
     "query.past": {"query.plan.past": "*"},
-    "query.plan.mistyped": {"query.execute.type_warnings": "*"},
+    "query.plan.mistyped": {"query.execute.suspects": "*"},
     "query.postgres.columns": {"query.postgres.types": "field_of"},
     "query.ranges": {"query.values.ranges": "*"},
     "query.resolution": {

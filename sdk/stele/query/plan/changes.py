@@ -17,7 +17,7 @@ from stele.query.errors import KeyExists, suggestion
 from stele.query.execute.edits import Editor
 from stele.query.execute.run import Evaluate, Row, Rows, Table
 from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
-from stele.query.execute.type_warnings import clearing_suspects
+from stele.query.execute.suspects import clearing_suspects
 from stele.query.plan.primary_key import inserted_key
 from stele.query.plan.sources import UNNAMED, SourcePlanner
 from stele.query.syntax.other_databases import UPSERT

@@ -19,7 +19,7 @@ from stele.query.execute.recursion import levels
 from stele.query.execute.run import Evaluate, Row, Rows, Table, Values, once_a_run
 from stele.query.execute.sets import alike_rows, combine, row_key
 from stele.query.execute.sorting import ROWS_MAX, Bounds, ordered, paged, with_order_check
-from stele.query.execute.type_warnings import clearing_suspects
+from stele.query.execute.suspects import clearing_suspects
 from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps

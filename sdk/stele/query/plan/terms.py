@@ -32,12 +32,13 @@ from stele.query.syntax.tree import (
 from stele.query.values import like, ranges, types
 from stele.query.values.decimals import NUMBER_TYPES, DeclaredDecimal, as_number
 from stele.query.values.indexed import NUMBER_TEXTS, IndexField, Matches
-from stele.query.values.model import Missing, Value, as_time, is_known, plain
+from stele.query.values.model import Value, as_time, is_known, plain
 from stele.query.values.number_texts import is_number_text
 from stele.query.values.order import MIRRORED, TAKING_TEXTS
 from stele.query.values.ranges import Span
 from stele.query.values.static_types import NUMBERS, TIMES
 from stele.query.values.timestamps import Timestamp
+from stele.query.values.wrong_types import UNKNOWN_TYPES
 
 KEY: tuple[str, ...] = ()
 """The path that represents a document's key."""
@@ -88,12 +89,11 @@ class Term(NamedTuple):
     """Whether the condition fixes the field to one value. An index may hold that value in several forms."""
 
 
-_UNKNOWN = frozenset((type(None), Missing))
 _FITTING: dict[str, frozenset[type]] = {
-    **dict.fromkeys(NUMBERS, _UNKNOWN | NUMBER_TYPES),
-    **dict.fromkeys(TIMES, _UNKNOWN | {Timestamp}),
-    "STRING": _UNKNOWN | {str},
-    "BOOL": _UNKNOWN | {bool},
+    **dict.fromkeys(NUMBERS, UNKNOWN_TYPES | NUMBER_TYPES),
+    **dict.fromkeys(TIMES, UNKNOWN_TYPES | {Timestamp}),
+    "STRING": UNKNOWN_TYPES | {str},
+    "BOOL": UNKNOWN_TYPES | {bool},
 }
 """By the static type of a field, the types with which all its values can be compared."""
 
@@ -184,7 +184,7 @@ class Terms:
         if not self._finds_others:
             return lambda held, values: []
         may_be_inner = isinstance(node, Name) and node.outer is not None  # Its type is the outer field's.
-        fitting = _UNKNOWN if may_be_inner else _FITTING.get(type_of(node).kind, _UNKNOWN)
+        fitting = UNKNOWN_TYPES if may_be_inner else _FITTING.get(type_of(node).kind, UNKNOWN_TYPES)
         return lambda held, values: [] if fitting.issuperset(map(type, values)) else held.others(values)
 
     def known(self, node: Node, field: FieldPath) -> Term:

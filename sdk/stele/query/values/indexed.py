@@ -19,7 +19,7 @@ import msgspec
 from stele.query.values import ranges
 from stele.query.values.decimals import DeclaredDecimal, as_number, digits_of
 from stele.query.values.model import MISSING, Bag, Value, as_time, is_number, plain
-from stele.query.values.number_texts import ANY_SHAPE, number_shape
+from stele.query.values.number_texts import ANY_SHAPE, DIGITS_AS_ZEROS, number_shape
 from stele.query.values.order import ABSENT, TEXT, TIME, order_key, sort_text
 from stele.query.values.ranges import Span
 from stele.query.values.timestamps import DAY_NS, Timestamp
@@ -40,8 +40,6 @@ _FIRST_S, _LAST_S = -62_135_596_800, 253_402_300_799
 KIND_BITS: Final = {each: 1 << order_key(each())[0] for each in (bool, int, float, str, list, dict)}
 """The bit of `Contents.kinds` for each type of JSON."""
 
-_SHAPES = str.maketrans("123456789", "0" * 9)
-
 
 def shape_of(text: str) -> str:
     """Mask the digits of a time string, except its zone: "0000-00-00T00:00+01:00".
@@ -49,7 +47,7 @@ def shape_of(text: str) -> str:
     Strings of the same shape sort chronologically.
     """
     zone = text[MINUTE:].lstrip("0123456789:.")
-    return text.removesuffix(zone).translate(_SHAPES) + zone
+    return text.removesuffix(zone).translate(DIGITS_AS_ZEROS) + zone
 
 
 class TimeTexts(msgspec.Struct, frozen=True, array_like=True):

@@ -20,7 +20,7 @@ _KINDS = {
     OBJECT: "an object",
     BAG: "a bag",
 }
-_SHAPES = str.maketrans("123456789", "0" * 9)
+DIGITS_AS_ZEROS = str.maketrans("123456789", "0" * 9)
 
 ANY_SHAPE = "*"
 
@@ -31,7 +31,7 @@ def is_number_text(value: Value) -> bool:
 
 def number_shape(text: str) -> str:
     """Mask the digits of a numeric string. Strings of one shape, except ANY_SHAPE, sort as their numbers."""
-    shape = text.translate(_SHAPES)
+    shape = text.translate(DIGITS_AS_ZEROS)
     return ANY_SHAPE if shape.lstrip("+").strip("0.") else shape
 
 

@@ -19,7 +19,7 @@ _Convert = Callable[[Value], Value]
 _CONVERTERS: dict[type, _Convert] = {Timestamp: as_time, DeclaredDecimal: as_number}
 """By type, the conversion of a string that is compared with a value of that type."""
 
-_UNKNOWN = frozenset((type(None), Missing))
+UNKNOWN_TYPES = frozenset((type(None), Missing))
 _OF_PYTHON: dict[str, Binary] = {
     "=": operator.eq,
     "<>": operator.ne,
@@ -79,7 +79,7 @@ class Comparisons(dict[tuple[type, type], Binary]):
             found = _OF_PYTHON[self._symbol]
         elif types == (Timestamp, str):
             found = self._of_time_and_text
-        elif NUMBER_TYPES.issuperset(types) or _UNKNOWN.intersection(types):
+        elif NUMBER_TYPES.issuperset(types) or UNKNOWN_TYPES.intersection(types):
             found = self._unchecked
         else:
             found = self._unchecked if left is right and left in (str, bool, Timestamp) else self._checked
