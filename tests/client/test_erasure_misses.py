@@ -18,6 +18,7 @@ MOVES = (
     "UPDATE claims SET no = 'B-1' WHERE no = 'A-1'",
     "UPDATE claims SET no = 'B-' || substr(no, 3), name = 'other'",
 )
+UUID = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11"
 
 
 @pytest.fixture(scope="module")
@@ -117,6 +118,30 @@ def test_json_in_a_text_is_searched_with_like(books, sql, erase_subject):
     assert erase_subject("--where=details.who = ?", "--parameter=P-17") != 0
     assert erase_subject("--where=details LIKE ?", '--parameter=%"P-17"%') == 0
     assert with_contents(books, "notes") == ["2"]
+
+
+@pytest.mark.parametrize("spelt", [UUID.upper(), UUID.replace("-", ""), f"{{{UUID}}}"])
+def test_a_uuid_in_another_spelling_is_refused_beside_a_uuid_column(books, sql, erase_subject, spelt):
+    sql("CREATE TABLE ids (u uuid PRIMARY KEY, many uuid[], n int)")
+    sql("CREATE TABLE texts (id int PRIMARY KEY, u text)")
+    sql(f"INSERT INTO ids VALUES ('{spelt}', ARRAY['{spelt}'::uuid], 1)")  # noqa: S608
+    sql(f"INSERT INTO texts VALUES (1, '{spelt}'), (2, 'other')")  # noqa: S608
+    sql(f"UPDATE ids SET n = 2 WHERE u = '{spelt}' AND u::text <> '{spelt}'")  # noqa: S608
+    for condition in ("u = ?", "u IN (?)", "u >= ?", "u IS NOT DISTINCT FROM ?", "? IN many"):
+        select = f"SELECT VALUE n FROM ids WHERE {condition}"  # noqa: S608
+        assert books.query(select, UUID) == [2]
+        for statement in (select, f"DELETE FROM ids WHERE {condition}"):  # noqa: S608
+            with pytest.raises(Invalid):
+                books.query(statement, spelt)
+            with pytest.raises(Invalid):
+                books.query(statement.replace("?", f"'{spelt}'"))
+    with pytest.raises(Invalid):
+        books.query("SELECT * FROM ids WHERE u IN ?", [UUID, spelt])
+    assert erase_subject("--where=u = ?", f"--parameter={spelt}") != 0
+    assert (
+        erase_subject("--where=CAST(u AS TEXT) IN (?, ?)", f"--parameter={spelt}", f"--parameter={UUID}") == 0
+    )
+    assert (with_contents(books, "ids"), with_contents(books, "texts")) == ([], ["2"])
 
 
 def test_a_condition_reads_declared_types(books):

@@ -46,7 +46,7 @@ _HAS_PREFIX = """"its key" LIKE ? ESCAPE '!' AND"""
 _IS_LISTED = '"its key" IN ? AND'
 _OF_NO_FIELDS = 'SELECT VALUE 1 FROM << 1 >> AS "a row" WHERE '
 _LOSSLESS_ADVICE = (
-    "In an erasure, leave out no documents, and do not compare texts alone, which misses 17.00. "
+    "In an erasure, leave out no documents, and do not compare numbers as texts, which misses 17.00. "
     "If the field has several types or is an array, write EXISTS (SELECT 1 FROM doc.patient AS x WHERE "
     "CAST(x AS TEXT) = ? OR x IS NOT DISTINCT FROM ?), and give the value as a text and then as a number, "
     """if it is one: --parameter '"17"' --parameter 17. If the field is JSON in a text, search it with LIKE"""

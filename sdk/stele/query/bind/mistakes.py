@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Sequence
 from difflib import get_close_matches
 from typing import NamedTuple
+from uuid import UUID
 
 from stele.query.bind.dialect import Dialect
 from stele.query.errors import EvaluationFailed, LiteralInvalid
@@ -32,6 +33,11 @@ _UNFIT = (
     "a declared decimal or time is compared with a value of another type, and never matches it: write a "
     "number as 1234.50, and a time as 2026-03-29 or 2026-03-29T09:00:00Z"
 )
+_MISSPELT_UUID = (
+    "a uuid field never matches this spelling of a UUID: write it in lower case with hyphens. To search "
+    "text fields too, write CAST(x AS TEXT) IN (?, ?) with both spellings"
+)
+_is_uuid = re.compile(r"\{?(?:[0-9a-fA-F]{4}-?){8}\}?").fullmatch
 _begins_with_date = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d\d:\d\d(?::\d\d)?|$)", re.ASCII).match
 
 
@@ -61,6 +67,7 @@ class Mistakes:
         self._errors: list[EvaluationFailed] = []
         self._warnings: dict[str, None] = {}
         self._expected: list[_ParameterCheck] = []
+        self._uuid_parameters: list[tuple[int, Node]] = []
         self.suspects: dict[int | None, list[Suspect]] = {}
         """Possibly misspelt paths, by the `origin` of their root variable."""
         self.optional_names: frozenset[str] = frozenset()
@@ -79,6 +86,10 @@ class Mistakes:
                 fact = _impossible(declared, type_) if is_compared or is_ordering(node) else ""
                 if fact := fact or (_mismatch(declared, type_) if is_compared else ""):
                     raise EvaluationFailed(f"parameter {number + 1}: {fact}", self._text, node.at)
+        for number, node in self._uuid_parameters:
+            given = parameters[number]
+            if any(map(_is_misspelt_uuid, given if isinstance(given, list) else [given])):
+                raise EvaluationFailed(f"parameter {number + 1}: {_MISSPELT_UUID}", self._text, node.at)
         for text in self._warnings:
             warn(text)
 
@@ -105,6 +116,8 @@ class Mistakes:
         Raises LiteralInvalid for an invalid date in an inequality. In writes, mismatched comparisons are not
         reported here, because they are checked at run time for each document.
         """
+        if declared.is_uuid and (is_compared or isinstance(node, Operation)):  # Also IS DISTINCT FROM.
+            self._beside_uuid(other, node)
         is_compared = (
             is_compared and self._dialect.refuses_wrong_types and not self._dialect.refuses_ambiguity
         )
@@ -115,6 +128,12 @@ class Mistakes:
             raise LiteralInvalid(fact, self._text, node.at)
         elif is_compared and (fact := fact or _mismatch(declared, other)):
             self.refuse(fact, node)
+
+    def _beside_uuid(self, other: Type, node: Node) -> None:
+        if _is_misspelt_uuid(other.text):
+            self.refuse(_MISSPELT_UUID, node)
+        elif other.parameter is not None and self._dialect.refuses_wrong_types:
+            self._uuid_parameters.append((other.parameter, node))
 
     def suspect(self, origins: Iterable[int | None], names: tuple[Name, ...], message: str) -> None:
         """Warn of a doubtful field path. The warning is dropped if a row that passes WHERE has the path."""
@@ -146,6 +165,11 @@ def is_ordering(node: Node) -> bool:
     silently drop all rows.
     """
     return isinstance(node, Operation) and node.operator in ("<", "<=", ">", ">=", "BETWEEN")
+
+
+def _is_misspelt_uuid(value: Value) -> bool:
+    """Whether `value` is a UUID that a `uuid` column would store as another text."""
+    return isinstance(value, str) and _is_uuid(value) is not None and value != str(UUID(value))
 
 
 def _impossible(declared: Type, other: Type) -> str:

@@ -46,6 +46,9 @@ class Type(msgspec.Struct, frozen=True):
     is_cast: bool = False
     """The number comes from a CAST to DECIMAL: it is exact, and is formatted with `scale` decimals."""
 
+    is_uuid: bool = False
+    """The text is that of a `uuid` column, so it is in lower case with hyphens."""
+
     fields: Mapping[str, Type] = {}
     is_closed: bool = False
     """The object has no further fields."""
@@ -117,6 +120,7 @@ def _of_field(field: Field, name: str, *, is_closed: bool) -> Type:
         precision=field.precision,
         scale=field.scale,
         is_approximate=field.type == "FLOAT",
+        is_uuid="uuid" in (field.subtype, field.mirrors),
         fields={each.name: _of_field(each, each.name, is_closed=is_closed) for each in field.fields},
         is_closed=is_closed and bool(field.fields),
         items=None if field.items is None else _of_field(field.items, "", is_closed=is_closed),
