@@ -56,3 +56,24 @@ def test_an_erasure_stops_at_records_without_fields(blocking_books, field):
     assert not stops(tables=["cars"])
     assert not stops(f"name = 'u' OR {field} LIKE '%u%'")
     assert not stops(f"name = 'u' AND {field} IS MISSING")
+
+
+def test_an_erasure_stops_at_a_wrapped_batch_with_a_record_of_its_subject(blocking_books):
+    def planned(where, *parameters):
+        plan = blocking_books.plan_erasure(reason="asked", where=where, parameters=parameters)
+        return [each.key.removeprefix("2027-01-08T09:00:00.000000Z") for each in plan.documents]
+
+    records = {
+        "batch": {"other": [5, {"who": 1}], "Records": [{"who": "u3"}, {"who": "u1"}]},
+        "event": {"who": "u2", "targets": [{"who": "u2"}, {"who": "u4"}]},
+        "single": {"who": "u1"},
+    }
+    blocking_books.write([Put("t", f"2027-01-08T09:00:00.000000Z{key}", records[key]) for key in records])
+    blocking_books.put("cars", "not a log", records["batch"])
+    assert (planned("who = ?", "u2"), planned("who = ?", "u4")) == (["event"], [])
+    for where in ("who = ?", "doc.WHO = ?", "\"who\" = ? OR _raw LIKE '%u1%'"):
+        with pytest.raises(Invalid, match="Zbatch'"):
+            planned(where, "u1")
+    blocking_books.erase("cars", "not a log", "all", reason="asked")
+    assert planned("who = ? OR ? IN Records[*].who", "u1", "u1") == ["batch", "single"]
+    assert planned("who = ? AND Records IS MISSING", "u1") == ["single"]

@@ -123,7 +123,8 @@ def test_a_search_lists_only_the_matches_if_its_scan_ends(plain, listings):
     plain.put("cars", "k0999", {"n": -1})
     plan = plain.plan_erasure(where="n IN ?", parameters=[[999, 1000]], tables=["cars"], reason="r")
     assert keys(plan.documents) == ["k0999", "k1000"]
-    assert listings[1].count("/inventory/cars") == (4 if listings[0] == "pages" else 2)
+    # One listing samples the keys, to recognize a table of log records.
+    assert listings[1].count("/inventory/cars") == (5 if listings[0] == "pages" else 3)
 
 
 @pytest.mark.usefixtures("listings")

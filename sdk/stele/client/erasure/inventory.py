@@ -15,8 +15,9 @@ from stele.client.models import QueryRows
 from stele.client.queries.statements import Queries
 from stele.client.results.rows import decode_exactly
 from stele.client.session import LedgerSession, name_and_id
+from stele.format.event_keys import is_event_key
 from stele.query.errors import QueryInvalid
-from stele.query.syntax.tokens import tokenize
+from stele.query.syntax.tokens import PERMISSIVE, tokenize
 from stele.wire.inventory import (
     ErasureBlocks,
     Inventory,
@@ -41,6 +42,12 @@ _KEYS = (
     'SELECT VALUE ["its key", "a revision".metadata.version] '
     'FROM history(\'{table}\', {start}, {end}) AS "a revision" BY "its key" '
     'WHERE {selection} "a revision".data IS NOT MISSING AND {matches}'
+)
+# A document has none of the fields that the condition names, but one of its arrays has a matching object.
+_WRAPS_MATCH = (
+    'NOT EXISTS (SELECT 1 FROM UNPIVOT doc AS "a value" AT "its name" WHERE LOWER("its name") IN ?) AND '
+    'EXISTS (SELECT 1 FROM UNPIVOT doc AS "a batch" WHERE "a batch" IS LIST AND '
+    'EXISTS (SELECT 1 FROM "a batch" AS doc WHERE doc IS STRUCT AND (\n{condition}\n)))'
 )
 _HAS_PREFIX = """"its key" LIKE ? ESCAPE '!' AND"""
 _IS_LISTED = '"its key" IN ? AND'
@@ -109,6 +116,7 @@ class _Search(NamedTuple):
     read_seq: int
     query: dict[str, str]
     found: Matches
+    hint: str
 
     @property
     def view(self) -> dict[str, str]:
@@ -121,7 +129,7 @@ class _Search(NamedTuple):
     def statement(self, selection: str, first_seq: int, last_seq: int) -> str:
         # A history begins with the last revision of its first block, so it starts one block earlier.
         start = max(first_seq - 1, 0)
-        return _KEYS.format(
+        return self.hint + _KEYS.format(
             table=self.table, start=start, end=last_seq, selection=selection, matches=self.matches
         )
 
@@ -199,6 +207,7 @@ class Inventories:
         read_seq: int,
         query: dict[str, str],
         keys_max: int = sys.maxsize,
+        hint: str = "",
     ) -> Matches:
         """Find the documents with a revision that meets `condition`, within the listing filters `query`.
 
@@ -209,7 +218,7 @@ class Inventories:
         matches = _MATCHES.format(document='"a revision".data', condition=condition)
         if from_seq := int(query.get("from_seq", 0)):
             matches = f'"a revision".blockAddress.sequenceNo >= {from_seq} AND {matches}'
-        search = _Search(table, matches, tuple(parameters), read_seq, query, Matches({}, []))
+        search = _Search(table, matches, tuple(parameters), read_seq, query, Matches({}, []), hint)
         async with aclosing(self._matching(search)) as parts:
             async for rows in parts:
                 for key, version in rows:
@@ -217,6 +226,21 @@ class Inventories:
                 if len(search.found.keys) > keys_max:
                     break
         return search.found
+
+    async def wrapping_matches(
+        self, table: str, condition: str, parameters: Sequence[object], read_seq: int, query: dict[str, str]
+    ) -> set[str]:
+        """The keys of log batches that are stored whole, and have a record that meets `condition`.
+
+        Searches only tables whose first keys are those of log records, and no batch that the condition names.
+        """
+        async with aclosing(self.stored_pages(table, read_seq, {"limit": "100"})) as pages:
+            if not any(is_event_key(each.key) for each in await anext(pages, [])):
+                return set()
+        names = [each.value.lower() for each in tokenize(condition) if each.kind in ("name", "quoted")]
+        wraps = _WRAPS_MATCH.format(condition=condition)
+        found = await self.matches(table, wraps, (names, *parameters), read_seq, query, hint=PERMISSIVE)
+        return set(found.keys)
 
     async def _matching(self, search: _Search) -> AsyncGenerator[Sequence[Any], None]:
         """Yield the keys and versions that match the search, in batches.

@@ -322,6 +322,12 @@ class Survey:
                 "fields in the condition, to select or to exclude the documents, or search other tables only"
             )
         _check_size(count := len(found.keys))
+        batches = await inventories.wrapping_matches(table, condition, parameters, self.read_seq, query)
+        if missed := batches - found.keys.keys():
+            raise Invalid(
+                f"the condition misses a record in an array of {min(missed)!r} in {table}. Name that array: "
+                "OR ? IN Records[*].patient erases whole batches, and AND Records IS MISSING keeps them"
+            )
         may_be_all = count >= WHOLE_TABLE_WARNED_DOCUMENTS and not (prefix or from_seq)
         if may_be_all and await inventories.are_all(table, found.keys, self.read_seq):
             fact = f"the condition matches all {count} documents of {table}"
