@@ -36,7 +36,7 @@ async function accounts() {
     a,
     b,
     debit: (target, options) => target.update("t", a, { add: { n: -1 } }, options),
-    credit: (target) => target.update("t", b, { add: { n: 1 } }),
+    credit: (target, options) => target.update("t", b, { add: { n: 1 } }, options),
     balances: () => all(direct.scan("t", { prefix }), (each) => each.data.n),
   };
 }
