@@ -45,6 +45,11 @@ class UncheckedReadWarning(Invalid, UserWarning):
 
     code = "unchecked-read"
 
+    def __init__(
+        self, message: str = "no condition checks the reads", *, problem: Problem | None = None
+    ) -> None:
+        super().__init__(message, problem=problem)
+
 
 class WritesFailed(SteleError):
     """Some transactions of `write_many` have failed. The others are committed, so do not repeat the call.
