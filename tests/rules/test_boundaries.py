@@ -229,9 +229,10 @@ def test_columns_leave_out_documents_that_need_a_full_decoding():
         b'{"a":{"B":1},"c":2}',
         b'{"$ion":{},"a":{"b":1},"c":2}',
         b'{"a":1,"c":3}',
+        b'{"a":null,"c":4}',
     ]
     found = layout_of(("a.b", "c"), None).columns(payloads)
-    assert found == ([[1, None, None, None], [2, None, None, 3]], [1, 2])
+    assert found == ([[1, None, None, None, None], [2, None, None, None, 4]], [1, 2, 3])
     assert layout_of(('"a""b"',), None).columns(payloads[:2]) == ([[None, None]], [0, 1])
 
 
