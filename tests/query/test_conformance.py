@@ -41,6 +41,7 @@ DIFFERENT_IN_MODE = {
         "SELECT VALUE b.title FROM stores[*].books[*] AS b WHERE b.price IN (prices)",
         "SELECT VALUE b.title FROM stores[*].books[*] AS b WHERE b.price NOT IN (prices)",
         "COLL_MAX(<<1, 'non-number', NULL, MISSING>>)",
+        "nullif(2, '2')",
     },
 }
 
