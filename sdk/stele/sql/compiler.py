@@ -75,6 +75,8 @@ class StatementCompiler(compiler.SQLCompiler):
 
     def _json_element(self, path: str, type_: types.TypeEngine[Any]) -> str:
         """Cast a JSON element for `as_integer()` and similar methods. A missing element gives NULL."""
+        # In SQL, an element of a scalar is missing, too. Without the test, PartiQL would fail.
+        path = f"(CASE WHEN {path} IS NOT MISSING THEN {path} END)"
         if isinstance(type_, types.TypeDecorator | types.JSON | types.NullType):
             return path
         # Stele cannot cast an object or array to its text, so it stays as it is.
