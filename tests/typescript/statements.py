@@ -23,6 +23,7 @@ NOT_PROVABLE = (
     "SELECT DISTINCT s FROM t",
     "SELECT VALUE s FROM t",
     "SELECT t FROM t",
+    "SELECT p.y FROM t",
     "SELECT CURRENT_DATE FROM t",
     "SELECT COUNT(s) FROM t",
     "SELECT SUM(f) FROM t",
@@ -69,7 +70,8 @@ def fill(ledger, seed):
         | {
             "n": 2**53 - 1 - n,
             "amount": draw.randint(-999, 999) / 4,
-            "o": draw.choice([None, 1e21, {"Y": n}]),
+            "o": draw.choice([None, {"z": 1e21}, {"Y": n}]),
+            "p": draw.choice([1e21, {"y": n}]),
         }
         for n in range(48)
     ]

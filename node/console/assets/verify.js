@@ -2763,6 +2763,7 @@ async function* verifyQuery(statement, index, request, nodes) {
   for await (const row of verifier.rows(nodes)) {
     if (left-- <= 0) continue;
     checkOrder(plan, row, statement.limit !== void 0);
+    checkPaths(statement, row);
     yield projected(statement, index.document, row.data);
   }
   if (statement.isTotal) yield totalRow(statement, index, verifier.totals[0]);
@@ -2779,6 +2780,17 @@ function checkOrder({ sorted }, { data }, isLimited) {
   for (const { field, path: path2 } of sorted) {
     const misplaced = isLimited ? /^\d/ : /^\d{4}(?:T|-\d\d(?:T|-\d\d[T\s]))/;
     provable(field.type !== "STRING" || !misplaced.test(String(valueAt(data, path2))), timesAsText(field));
+  }
+}
+function checkPaths({ columns }, { key, data }) {
+  for (const { name, path: path2 } of columns) {
+    for (let length = 1; length < path2.length; length++) {
+      const outer = valueAt(data, path2.slice(0, length)) ?? null;
+      provable(
+        outer === null || isObject(outer),
+        `document ${JSON.stringify(key)}, column ${name}: the path takes a field of a value that is not an object. Select the whole value`
+      );
+    }
   }
 }
 function projected({ columns }, document, data) {

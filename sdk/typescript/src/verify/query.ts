@@ -1,6 +1,6 @@
 /** The complete result of a statement, computed from a range proof alone. */
 
-import { canonical, type Json, type JsonObject } from "../format/json.js";
+import { canonical, isObject, type Json, type JsonObject } from "../format/json.js";
 import { decimalText } from "../format/values.js";
 import { type Field, fieldAt, inDeclaredForm, valueAt } from "./declaration.js";
 import { provable } from "./errors.js";
@@ -28,6 +28,7 @@ export async function* verifyQuery(
   for await (const row of verifier.rows(nodes)) {
     if (left-- <= 0) continue;
     checkOrder(plan, row, statement.limit !== undefined);
+    checkPaths(statement, row);
     yield projected(statement, index.document, row.data);
   }
   if (statement.isTotal) yield totalRow(statement, index, verifier.totals[0]);
@@ -48,6 +49,20 @@ export function checkOrder({ sorted }: Plan, { data }: ProvenRow, isLimited: boo
   for (const { field, path } of sorted) {
     const misplaced = isLimited ? /^\d/ : /^\d{4}(?:T|-\d\d(?:T|-\d\d[T\s]))/;
     provable(field.type !== "STRING" || !misplaced.test(String(valueAt(data, path))), timesAsText(field));
+  }
+}
+
+/** As on a node, a path must not take a field of an array or a scalar. */
+function checkPaths({ columns }: Statement, { key, data }: ProvenRow): void {
+  for (const { name, path } of columns) {
+    for (let length = 1; length < path.length; length++) {
+      const outer = valueAt(data, path.slice(0, length)) ?? null;
+      provable(
+        outer === null || isObject(outer),
+        `document ${JSON.stringify(key)}, column ${name}: the path takes a field of a value that is not an ` +
+          "object. Select the whole value",
+      );
+    }
   }
 }
 
