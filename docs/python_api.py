@@ -28,7 +28,7 @@ PACKAGES = (
     "stele.sql",
     "stele.hardware",
 )
-# The client calls these methods itself. They keep working, but the reference omits them.
+# The client calls these methods itself. They are private, so the reference omits them.
 LEDGER_INNER_STEPS = (
     "admit_covering",
     "bulk_load",
@@ -119,14 +119,9 @@ def python() -> Iterator[str]:
         for name in names:
             yield f"### {package.__name__}.{name}"
             yield from export(package, name, described)
-    yield "## Other public names"
-    yield "These names are public too. Some of them have moved, and give a `DeprecationWarning`."
-    rows = [
-        (f"`{module}`", ", ".join(f"`{name}`" for name in names))
-        for module, names in listed.items()
-        if module != "stele"
-    ]
-    yield table(("module", "names"), rows)
+    yield "## Names that the guides use"
+    yield "These names are public too, and `help()` describes them:"
+    yield bullets(f"`{module}.{name}`" for module in listed if module != "stele" for name in listed[module])
 
 
 def export(package: ModuleType, name: str, described: Described) -> Iterator[str]:

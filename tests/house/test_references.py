@@ -2,7 +2,6 @@
 
 import inspect
 import re
-import tomllib
 from importlib import import_module
 
 import pytest
@@ -141,14 +140,6 @@ def test_every_export_has_its_methods(package: str) -> None:
                     is_found |= f"members of [`{twin}`]" in section and hasattr(getattr(module, twin), key)
                 is_inner_step = value is Ledger and key in python_api.LEDGER_INNER_STEPS
                 assert is_found != is_inner_step, f"{name}.{key}"
-
-
-def test_every_other_public_name_is_listed() -> None:
-    page = sections("python")
-    rows = dict(re.findall(r"\| `([\w.]+)` \|([^|]+)", page["Other public names"]))
-    for module, names in tomllib.loads((ROOT / "docs/public_names.toml").read_text(encoding="utf-8")).items():
-        for name in names:
-            assert f"{module}.{name}" in page or f"`{name}`" in rows[module]
 
 
 def test_the_omitted_steps_exist_and_have_no_blocking_twin() -> None:

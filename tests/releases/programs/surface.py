@@ -21,7 +21,7 @@ from stele.cli.main import build_app
 PACKAGES = ("client", "verify", "hardware", "backup", "load", "journal", "sql", "encryption")
 """What they export is public."""
 LISTED = tomllib.loads((Path(__file__).parents[3] / "docs/public_names.toml").read_text())
-"""The other public names, by module."""
+"""The public names that no package exports, by module."""
 
 
 def arguments(function):
