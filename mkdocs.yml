@@ -141,13 +141,7 @@ nav:
   - Releases:
       - releases/0.9.0.md
       - releases/0.8.0.md
-      - releases/0.7.0.md
-      - releases/0.6.0.md
-      - releases/0.5.0.md
-      - releases/0.4.0.md
-      - releases/0.3.0.md
-      - releases/0.2.0.md
-      - releases/0.1.0.md
+      - releases/older.md
   - Internals:
       - internals/architecture.md
       - internals/consensus.md

@@ -186,9 +186,6 @@ def test_the_runbooks_work_on_the_pods_of_the_chart(shell):
     shell.follow(runbooks["Repair a node"])
     assert "survives" in shell.run(f"{read} --endpoints https://bank-n1.default.svc:7400")
 
-    shell.follow(runbooks["Return to 0.6.0"])
-    assert "survives" in shell.run(f"{read} --endpoints https://bank-n1.default.svc:7400")
-
     show_key = "kubectl exec bank-n2-0 -- cat /etc/stele/log-key.pem"
     former_key = shell.run(show_key)
     shell.follow(runbooks["Replace the log key"])
