@@ -119,7 +119,7 @@ def python() -> Iterator[str]:
         for name in names:
             yield f"### {package.__name__}.{name}"
             yield from export(package, name, described)
-    yield "## Names that the guides use"
+    yield "## Names that the manual uses"
     yield "These names are public too, and `help()` describes them:"
     yield bullets(f"`{module}.{name}`" for module in listed if module != "stele" for name in listed[module])
 
