@@ -257,3 +257,27 @@ def test_the_format_decides_the_order(tmp_path):
     path = column(tmp_path, "day", "02.03.2026")
     assert "--date-format '%d.%m.%Y'" in refusal(path, DAYS)
     assert first_line(path, DAYS, date_format="%d.%m.%Y").data["day"] == "2026-03-02"
+
+
+TYPED = Declaration((Field("INT", "n"), Field("FLOAT", "f"), Field("BOOL", "b")))
+
+
+def test_declared_numbers_and_booleans_in_json_texts_are_read_as_in_a_table(tmp_path):
+    as_json = saved(tmp_path, '{"id":"a","n":"3","f":"-1.5","b":"false","t":"3"}', "x.json")
+    as_csv = saved(tmp_path, "id,n,f,b,t\na,3,-1.5,false,3\n")
+    expected = [{"id": "a", "n": 3, "f": -1.5, "b": False, "t": "3"}]
+    assert loaded(as_json, TYPED, key="id")[0] == loaded(as_csv, TYPED, key="id", text="t")[0] == expected
+
+
+@pytest.mark.parametrize(
+    "values",
+    [*[{"n": each} for each in ("1.000", "1,000", "3.5", "", "4.11111E+15")], {"f": "1.250"}, {"b": "2"}],
+)
+def test_a_json_text_without_exactly_one_reading_is_refused(tmp_path, values):
+    path = saved(tmp_path, json.dumps({"id": "a", "n": 1, "f": 1, "b": True} | values), "x.json")
+    assert "line 1" in refusal(path, TYPED, key="id")
+
+
+def test_a_line_that_is_sent_unchanged_needs_the_declared_types(tmp_path):
+    path = saved(tmp_path, '{"key":"a","data":{"n":"3","f":1,"b":true}}', "x.json")
+    assert "is a text" in refusal(path, TYPED)

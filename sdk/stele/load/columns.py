@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
 from datetime import tzinfo
 from functools import partial
 from itertools import islice, repeat
@@ -17,7 +18,9 @@ from stele.load.cells import (
     digits_of,
     exact_json,
     has_leading_zero,
+    is_ambiguous,
     is_integer,
+    is_numeral,
     is_shortened,
     json_number,
     plain_json,
@@ -104,7 +107,7 @@ class Column(NamedTuple):
             case "OBJECT" | "ARRAY":
                 try:
                     members = stored_document(
-                        Declaration((field,)), {field.name: exact_json(cell)}, self.zone
+                        Declaration((field,)), {field.name: exact_json(cell)}, self.zone, reads_texts=True
                     )
                 except ConstraintViolated as error:
                     raise ValueError(f"does not fit: {error}") from None
@@ -143,12 +146,29 @@ def _type_name(field: Field) -> str:
     return type_text(field) if field.type == "DECIMAL" else field.type
 
 
-def stored_document(declaration: Declaration, document: dict[str, Any], zone: tzinfo | None) -> Any:
-    """The stored form of a document from `exact_json`. Raises ConstraintViolated and ValueError."""
+def stored_document(
+    declaration: Declaration, document: dict[str, Any], zone: tzinfo | None, *, reads_texts: bool = False
+) -> Any:
+    """The stored form of a document from `exact_json`. Raises ConstraintViolated and ValueError.
+
+    With `reads_texts`, a text such as "3" or "true" stands for the number or boolean that its field declares.
+    """
+    convert = partial(_read_scalar if reads_texts else _stored_scalar, zone)
     try:
-        return plain_json(rules_of(declaration).converted(document, partial(_stored_scalar, zone)))
+        return plain_json(rules_of(declaration).converted(document, convert))
     except RecursionError:
         raise ValueError("is nested too deeply") from None
+
+
+def _read_scalar(zone: tzinfo | None, field: Field, value: Any) -> Any:
+    if isinstance(value, str) and field.type in ("INT", "FLOAT"):
+        text = value.strip()
+        if is_numeral(text) and not is_ambiguous(text) and not is_shortened(text):
+            value = digits_of(text)
+    elif isinstance(value, str) and field.type == "BOOL":
+        with suppress(ValueError):
+            value = truth_of(value)
+    return _stored_scalar(zone, field, value)
 
 
 def _stored_scalar(zone: tzinfo | None, field: Field, value: Any) -> Any:

@@ -286,7 +286,10 @@ class Records:
         if self._date_forms:
             document = with_iso_dates(document, self._date_forms)
         try:
-            stored: dict[str, Any] = stored_document(declaration, document, self._zone)
+            # Lines with "data" are sent unchanged, and the server refuses a text for a number.
+            stored: dict[str, Any] = stored_document(
+                declaration, document, self._zone, reads_texts=self._rule is not None
+            )
             rules_of(declaration).check(stored)
         except ConstraintViolated as error:
             raise ValueError(violation(error)) from None
