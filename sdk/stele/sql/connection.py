@@ -19,7 +19,7 @@ from stele.client.results.table import ResultTable
 from stele.client.transport.credentials import TokenSource
 from stele.query.syntax.tokens import DEFINING, first_word, may_change, spans
 from stele.rules.declaration import Field
-from stele.sql.errors import InterfaceError, NotSupportedError, ProgrammingError, translated
+from stele.sql.errors import Error, InterfaceError, NotSupportedError, ProgrammingError, translated
 from stele.sql.transaction import ImplicitTransaction
 
 Row = tuple[Any, ...]
@@ -89,6 +89,8 @@ class Connection:
         self._transaction: ImplicitTransaction | None = None
         self._failed: ImplicitTransaction | None = None
         """The transaction whose commit has failed, until the next statement or rollback."""
+        self._dropped = ""
+        """For errors: the tables that were dropped since the last commit or rollback."""
         self._lock = threading.RLock()
         """Serializes the threads that share this connection. They all use the same transaction."""
         self.ledger = client.ledger(ledger)
@@ -151,14 +153,19 @@ class Connection:
         A second call right after an error raises that error again, or settles an unknown outcome.
         """
         self._notice_fork()
-        with self._lock, translated():
+        with self._lock, self._naming_drops(), translated():
             self._transaction = self._transaction or self._failed
             if (transaction := self._take_transaction()) is not None:
                 self._failed = transaction
                 transaction.commit()
                 self._failed = None
+            self._dropped = ""
 
     def rollback(self) -> None:
+        self._dropped = ""
+        self._abort()
+
+    def _abort(self) -> None:
         self._notice_fork()
         with self._lock, translated():
             if (transaction := self._take_transaction()) is not None:
@@ -187,11 +194,30 @@ class Connection:
             return
         with self._lock:
             try:
-                yield
+                with self._naming_drops():
+                    yield
             except BaseException as error:
                 if not isinstance(statement, str) or _may_mean_write(statement):
                     self._current().note_failed_write(error)
                 raise
+
+    @contextmanager
+    def _naming_drops(self) -> Iterator[None]:
+        """Add to an error what its rollback does not undo. pandas drops a table to replace its rows."""
+        try:
+            yield
+        except Error as error:
+            error._postscript = self._dropped
+            raise
+
+    def _drop_table(self, statement: str, parameters: Sequence[object]) -> ResultTable:
+        seq = self.ledger.info().size - 1
+        rows = self.ledger.query(statement, *parameters)
+        self._dropped += (
+            f". The earlier {' '.join(statement.split())} has taken effect, and no rollback undoes it: "
+            f"read the table's former rows with AS OF SEQ {seq}"
+        )
+        return ResultTable({}, rows)
 
     def _run(self, statement: str, parameters: Sequence[object], *, has_rows: bool) -> ResultTable:
         defines = first_word(statement) in DEFINING
@@ -201,6 +227,8 @@ class Connection:
         with translated(defines=defines):
             if not defines and not self._autocommit:
                 return self._current().run(statement, parameters, has_rows=has_rows, timeout_s=timeout_s)
+            if not self._autocommit and _words(statement)[:2] == ["DROP", "TABLE"]:
+                return self._drop_table(statement, parameters)
             if has_rows:
                 return self.ledger.tabulate(statement, *parameters, timeout_s=timeout_s)
             return ResultTable({}, self.ledger.query(statement, *parameters))
@@ -208,7 +236,7 @@ class Connection:
     def _end_reads(self, refusal: str) -> None:
         if self._transaction is not None and self._transaction.has_writes:
             raise NotSupportedError(f"{refusal} in a transaction with writes: commit or roll back first")
-        self.rollback()
+        self._abort()
 
     def _take_transaction(self) -> ImplicitTransaction | None:
         self._check_open()
@@ -316,9 +344,12 @@ def _may_mean_write(statement: str) -> bool:
     if may_change(statement) or word in ("SELECT", "EXPLAIN"):
         return may_change(statement) and word not in DEFINING
     # Tools try statements such as PRAGMA and SHOW, and go on if those fail.
-    words = [statement[begin:end].upper() for kind, begin, end in spans(statement) if kind != "space"]
     is_alike = get_close_matches(word, _WRITING_WORDS, cutoff=_LIKENESS_MIN)
-    return bool(is_alike) or not _WORDS_OF_WRITES.isdisjoint(words[1:])
+    return bool(is_alike) or not _WORDS_OF_WRITES.isdisjoint(_words(statement)[1:])
+
+
+def _words(statement: str) -> list[str]:
+    return [statement[begin:end].upper() for kind, begin, end in spans(statement) if kind != "space"]
 
 
 def _has_rows(statement: str) -> bool:
