@@ -187,6 +187,67 @@ def test_a_dataclass_of_pydantic_is_written_as_pydantic_dumps_it(rule, text):
     assert b'"owner":"Ada"' in encode_json(pydantic.dataclasses.dataclass(Extended)("4111", "Ada"))
 
 
+class User(BaseModel):
+    name: str = Field("Ada", alias="userName")
+
+
+class Login(User):
+    password: str = "4111"
+
+
+@dataclasses.dataclass
+class Point:
+    x: int = 1
+
+
+@dataclasses.dataclass
+class Place(Point):
+    password: str = "4111"
+
+
+def holder(kind, value):
+    return pydantic.create_model("Holder", item=(kind, Field(alias="Item")))(Item=value)
+
+
+@pytest.mark.parametrize(
+    "model",
+    [
+        holder(User, Login()),
+        holder(User | None, Login()),
+        holder(BaseModel, Login()),
+        holder(dict[str, list[User]], {"a": [User(), Login()]}),
+        holder(tuple[Login, User], (Login(), Login())),
+        holder(Any, holder(User, Login())),
+        holder(Point, Place()),
+        RootModel[list[User]]([Login()]),
+    ],
+)
+def test_a_subclass_whose_fields_would_be_omitted_is_refused(model):
+    with pytest.raises(Invalid, match=r"would omit (Login|Place)\.") as raised:
+        encode_json({"in": model})
+    assert "4111" not in str(raised.value)
+
+
+def test_a_subclass_is_stored_if_its_fields_are_declared_or_hidden():
+    class Hidden(User):
+        password: str = Field("4111", exclude=True)
+
+    class Alike(User):
+        @pydantic.computed_field
+        def length(self) -> int:
+            return 3
+
+    for value in (Login(password="other"), User()):
+        model = holder(User | Login, value)
+        assert type(model).model_validate_json(encode_json(model)) == model
+    for kind in (Login | User, Any, pydantic.SerializeAsAny[User]):
+        assert b"4111" in encode_json(holder(kind, Login()))
+    for value in (Hidden(), Alike()):
+        assert encode_json(holder(User, value)) == b'{"Item":{"userName":"Ada"}}'
+    masked = Annotated[User, pydantic.PlainSerializer(lambda user: {"userName": user.name, "pin": "*"})]
+    assert b"4111" not in encode_json(holder(masked, Login()))
+
+
 def masked_cards(when_used):
     masked = Annotated[str, pydantic.PlainSerializer(lambda _: "****", when_used=when_used)]
 

@@ -19,6 +19,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from copy import copy
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from functools import partial
 from gc import get_referents
 from itertools import chain
 from typing import Any
@@ -29,6 +30,7 @@ import msgspec
 from stele.client.errors import Invalid
 from stele.client.json_serializers import class_with_json_serializer
 from stele.client.limits import DOCUMENT_DEPTH_MAX
+from stele.client.subclass_fields import omitted_fields
 from stele.wire.results import Result
 
 _encoder = msgspec.json.Encoder()
@@ -87,6 +89,7 @@ def dumped(model: Any, path: str) -> Any:
     """The Python values of a pydantic model. Its JSON mode would store asterisks for a secret."""
     try:
         members = _dump(model, path)
+        omitted = next(omitted_fields(model, members, partial(_dump, path=path)), None)
     except (TypeError, ValueError) as error:
         raise _refused(path, model, f"it cannot be written as JSON: {error}") from error
     if (kind := class_with_json_serializer(model)) is not None:
@@ -96,6 +99,14 @@ def dumped(model: Any, path: str) -> Any:
             f'{kind.__name__} has json_encoders or a serializer with when_used="json", which would not run, '
             'so the journal would keep the original value; use a serializer with when_used="always", or pass '
             "a dump of your own",
+        )
+    if omitted is not None:
+        own, base, field = omitted[0].__name__, omitted[1].__name__, omitted[2]
+        raise _refused(
+            path,
+            model,
+            f"pydantic would omit {own}.{field}, because it dumps that value as {_article(base)}; to store "
+            f"the field, declare the type as {base} | {own}; to hide it, give it exclude=True",
         )
     return _restorable(members, path)
 
