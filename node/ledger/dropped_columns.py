@@ -1,7 +1,8 @@
 """Keeps the values of dropped columns out of the later revisions of their rows.
 
 DROP COLUMN rewrites no row, so a row's next write removes the value. A value that a client writes after the
-drop is an ordinary undeclared field, and stays.
+drop is an ordinary undeclared field, and stays, unless it equals the old value. The commit cannot tell that
+value from one that was only read and sent back, so a statement that sets it is refused.
 """
 
 from __future__ import annotations
@@ -44,7 +45,10 @@ def repeated(payload: bytes, stale: Iterable[dict[str, Any]]) -> dict[str, Any]:
     """The fields of a new document that repeat a stale value."""
     values = [each for found in stale for each in found.items()]
     document = decode(payload) if values else {}
-    return {name: value for name, value in values if name in document and document[name] == value}
+    # As JSON, because Python's True equals 1.
+    return {
+        name: value for name, value in values if name in document and encode(document[name]) == encode(value)
+    }
 
 
 def without_fields(payload: bytes, names: Collection[str]) -> bytes:

@@ -448,7 +448,7 @@ def _changed(
     size_bytes = 0
     line_of = _RowEncoder(ask, values).of
     declarations = {each.name: each.declaration for each in ask.tables}
-    for table, given_key, value, returned in changes:
+    for table, given_key, value, returned, dropped in changes:
         if len(writes) == ask.writes_max:
             limit = f"LIMIT {ask.writes_max}"
             how = (
@@ -464,7 +464,7 @@ def _changed(
         declaration = declarations.get(table)
         document = None if value is MISSING else _canonical(value, table, given_key, values, declaration)
         hashed = b"" if document is None else values.hash(value, None if declaration is None else document)
-        writes.append(Write(table, key, document, hashed))
+        writes.append(Write(table, key, document, hashed, dropped))
         is_listed = lists_deletes or document is not None
         lines.append(line_of(returned[0] if returned else {"documentId": key}) + b"\n" if is_listed else b"")
         size_bytes += len(key) + len(document or b"") + (len(lines[-1]) if returned else 0)

@@ -80,6 +80,35 @@ def test_a_new_value_under_the_name_of_a_dropped_column_stays(sql, ledger):
     assert ledger.query("SELECT VALUE id FROM t WHERE ssn IS NOT MISSING") == [1, 2, 9]
 
 
+@pytest.mark.usefixtures("dropped")
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "UPDATE t SET n = 1, ssn = 'secret' WHERE id = 1",
+        "UPDATE t AS x SET x['ssn'] = 'secret' WHERE id = 1",
+        "INSERT INTO t {'id': 1, 'ssn': 'secret'} ON CONFLICT DO UPDATE EXCLUDED",
+        "INSERT INTO t {'id': 1, 'ssn': 'secret'} ON CONFLICT DO REPLACE EXCLUDED",
+    ],
+)
+def test_a_statement_that_sets_the_old_value_of_a_dropped_column_is_refused(ledger, statement):
+    before = ledger.get("t", "1")
+    with pytest.raises(SteleError, match=r"'ssn'.*REMOVE"):
+        ledger.query(statement)
+    assert ledger.get("t", "1") == before
+    ledger.query("UPDATE t REMOVE ssn WHERE id = 1")
+    for _ in range(2):
+        ledger.query(statement)
+        assert ledger.get("t", "1").data["ssn"] == "secret"
+
+
+@pytest.mark.usefixtures("dropped")
+def test_an_update_or_another_type_keeps_a_value_like_the_old_one(ledger):
+    ledger.update("t", "1", set={"ssn": "secret"})
+    assert ledger.get("t", "1").data["ssn"] == "secret"
+    ledger.put("t", "2", {"id": 2, "lost": True})
+    assert ledger.get("t", "2").data["lost"] is True
+
+
 def test_a_table_with_a_foreign_key_to_it_drops_columns(sql, ledger):
     for table in ("free", "t"):
         sql(f"CREATE TABLE {table} (id int PRIMARY KEY, a text, b int)")
@@ -124,6 +153,8 @@ def test_qldbs_drivers_get_defaults_and_valid_hashes_without_dropped_columns(nod
     define(node, ledger.name, "CREATE TABLE t (n int, ssn text, fee numeric(5, 2) DEFAULT 1.5)")
     ledger.run("INSERT INTO t {'n': 1, 'ssn': 'secret'}")
     define(node, ledger.name, "ALTER TABLE t DROP COLUMN ssn")
+    with pytest.raises(Exception, match=r"BadRequest.*dropped column"):
+        ledger.run("UPDATE t SET ssn = 'secret'")
     ledger.run("UPDATE t SET n = 2")
     block = ledger.qldb.get_block(Name=ledger.name, BlockAddress={"IonText": ledger.digest()[1]})
     check_block(read_text(block["Block"]["IonText"]))

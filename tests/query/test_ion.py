@@ -121,7 +121,7 @@ def changed(statement: str, *parameters: str, t: Table | None = None) -> bytes:
     """The hash of the one document that a statement changes."""
     given = ION.parameters([write_binary(read_text(each)) for each in parameters])
     made = plan(statement, ["T"], literals=ION.literals)
-    ((_, _, found, _),) = made.changed({"T": t or table("{a: unit::5, b: {c: 1.00}, d: kg::{e: 1}}")}, given)
+    ((_, _, found, *_),) = made.changed({"T": t or table("{a: unit::5, b: {c: 1.00}, d: kg::{e: 1}}")}, given)
     return ion_hash(from_json(ION.stored(found)))
 
 

@@ -170,7 +170,7 @@ async def operations_of(
         given = parameter_values(parameters)
         context = RunContext(now=Timestamp.at(now_us))
         context.as_stored = as_stored
-        for table, given_key, value, returned in prepared.changed(readable, given, context):
+        for table, given_key, value, returned, _ in prepared.changed(readable, given, context):
             key = secrets.token_hex(ID_SIZE_BYTES) if given_key is None else given_key
             row = result_row(returned[0], typed=typed) if returned else {"documentId": key}
             if value is MISSING:

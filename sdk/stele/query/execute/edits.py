@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from itertools import groupby
 
@@ -95,6 +95,18 @@ class Editor:
             return document
 
         return checked
+
+    def assigned(
+        self, node: Update, scope: Scope, slot: int, names: Collection[str]
+    ) -> Callable[[Row], tuple[str, ...]]:
+        """Compile a function from a row to those fields among `names` that SET names in its document."""
+        if not names:
+            return lambda row: ()
+        paths = [self._places(each.target, scope) for each in node.edits if isinstance(each, Assign)]
+        firsts = [path[0][0] for path in paths if path]
+        return lambda row: tuple(
+            [name for first in firsts if (name := plain(first(plain(row[slot]), row))) in names]
+        )
 
     def _is_fixed(self, edit: Assign, scope: Scope) -> bool:
         """Whether an edit sets the same field for all elements of a nested collection."""

@@ -39,18 +39,21 @@ from stele.query.values.model import MISSING, Exact, Value, as_whole, kind_of, p
 from stele.query.values.names import COMMITTED
 from stele.query.values.order import order_key
 from stele.rules.declaration import Field, folded, quoted
+from stele.rules.redeclaration import dropped_columns
 
 
 class Change(NamedTuple):
     """One write that a statement makes. `document` is the new content, or MISSING for a deletion.
 
     `key` is None if a new document has no key yet. `returned` holds the RETURNING row, if any.
+    `dropped` has the dropped columns to which the statement itself gives a value.
     """
 
     table: str
     key: str | None
     document: Value
     returned: tuple[Value, ...] = ()
+    dropped: tuple[str, ...] = ()
 
 
 Changes = Callable[[Row], Iterator[Change]]
@@ -146,7 +149,7 @@ class ChangeCompiler:
         cleared = clearing_suspects(self.binder, lambda row: [row], inner)
 
         def returned(row: Row, before: Value, change: Change) -> Change:
-            table, key, after, _ = change
+            table, key, after = change[:3]
             if after is not MISSING:
                 after = row[0].context.as_stored(table, key, after)
             shown, other = (before, after) if returning.is_old else (after, before)
@@ -256,14 +259,15 @@ class ChangeCompiler:
                 "ON CONFLICT DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"
             )
             raise KeyExists(message, self.binder.text, (node.key or node).at)
+        dropped = tuple(dropped_columns(self.binder.declarations.get(table)).intersection(plain(document)))
         if existing and node.on_conflict == "UPDATE":
             if Exact in (type(existing[0]), type(document)):
                 raise self._failed(
                     "a document with annotations or repeated names only changes as a whole", node
                 )
-            yield Change(table, key, {**existing[0], **document})
+            yield Change(table, key, {**existing[0], **document}, dropped=dropped)
         elif not existing or node.on_conflict != "NOTHING":
-            yield Change(table, key, self._completed(document, defaulted, row, node))
+            yield Change(table, key, self._completed(document, defaulted, row, node), dropped=dropped)
 
     def _completed(self, document: Value, defaulted: Sequence[Field], row: Row, node: Insert) -> Value:
         """A new document with the defaults of those fields in `defaulted` that it lacks."""
@@ -298,6 +302,8 @@ class ChangeCompiler:
     def _update(self, node: Update, scope: Scope) -> Changes:
         table, rows, inner, editor = self._matching(node, scope)
         edited = editor.compile(node, inner, scope.width)
+        dropped = dropped_columns(self.binder.declarations.get(table))
+        assigned = editor.assigned(node, inner, scope.width, dropped)
         slot, key = scope.width, scope.width + 1
         returned = self._returned(node, inner, slot, node.source.key)
 
@@ -305,7 +311,8 @@ class ChangeCompiler:
             # The join with nested collections or other tables yields several rows per document.
             for name, found in groupby(rows(row), itemgetter(key)):
                 elements = [*found]
-                yield returned(elements[0], elements[0][slot], Change(table, name, edited(name, elements)))
+                change = Change(table, name, edited(name, elements), (), assigned(elements[0]))
+                yield returned(elements[0], elements[0][slot], change)
 
         return changes
 
