@@ -24,8 +24,10 @@ from node.demo.drill_desk import DrillDesk, wipe_what_drills_left
 from node.demo.supervisor import OWN_VARIABLES, NodeProcess, Supervisor
 from node.trust.keys.signing_keys import create_log_key, load_log_keys
 from stele.common.drafts import draft_file
+from stele.common.errors import InputError
 from stele.common.extras import install_advice
 from stele.common.files import write_whole
+from stele.common.outputs import check_output
 from stele.common.system import lock_file
 
 _RAFT_PORT_OFFSET = 100
@@ -117,10 +119,11 @@ def _prepare_ready_file(path: Path) -> None:
     try:
         if path.is_dir():
             raise IsADirectoryError(f"{path} is a directory")
+        check_output(path, "other")
         path.unlink(missing_ok=True)
         with draft_file(path.parent, 0o600):
             pass
-    except OSError as error:
+    except (OSError, InputError) as error:
         raise DemoFailed(f"ready_file: {path} cannot be written: {error}") from error
 
 

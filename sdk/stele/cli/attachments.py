@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -19,10 +20,12 @@ from stele.cli.key_hints import hinting_at_key
 from stele.cli.progress import progress_bar
 from stele.cli.uncertain_files import list_uncertain
 from stele.cli.verdicts import report_verified
+from stele.client import BlockingLedger
 from stele.client import File as AttachedFile
 from stele.client.files.attachments import OnProgress
-from stele.common.files import destination
+from stele.common.errors import InputError
 from stele.common.observer import Meter
+from stele.common.outputs import check_output, output_file
 from stele.load.sources import STANDARD_INPUT
 
 COLUMNS = ("name", "size_bytes", "media_type", "version", "at", "id")
@@ -138,6 +141,7 @@ def get_attachment(
     """
     if output is None and (Path(name).name != name or Path(name).exists()):
         raise UsageError(f"{name} already exists or is not a valid file name: give --output")
+    check_output(receipt, "a receipt")
     target = sys.stdout.buffer if output == "-" else output or name
     with (
         connection.open(first_use=receipt is not None) as client,
@@ -147,11 +151,24 @@ def get_attachment(
         if receipt is not None:
             connection.trusted_key(client, ledger)
         reached = client.ledger(ledger)
+        _check_download(reached, table, key, output or name)
         found = reached.download(table, key, name, target, progress=progress)
         if receipt is not None:
             text = reached.attachment_receipt(table, key, found)
-            with destination(str(receipt)) as out:
+            with output_file(str(receipt), "a receipt") as out:
                 out.write(text)
+
+
+def _check_download(ledger: BlockingLedger, table: str, key: str, file: str) -> None:
+    """Like `check_output`, but a file of any kind may be replaced if the document has a copy of it."""
+    try:
+        check_output(file, "other")
+    except InputError:
+        copies = {each.sha256 for each in ledger.attachments(table, key, superseded=True)}
+        with suppress(OSError), open(file, "rb") as former:
+            if hashlib.file_digest(former, "sha256").hexdigest() in copies:
+                return
+        raise
 
 
 @attachment_app.command(name="list")
@@ -195,7 +212,7 @@ def attachment_receipt(
     with connection.open(first_use=True) as client, hinting_at_key(client, ledger, table, key):
         connection.trusted_key(client, ledger)
         text = client.ledger(ledger).attachment_receipt(table, key, name)
-    with destination(file) as out:
+    with output_file(file, "a receipt") as out:
         out.write(text)
 
 

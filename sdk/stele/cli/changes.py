@@ -31,6 +31,7 @@ from stele.client.journal.blocks import has_role
 from stele.client.queries.changes import ACT_COLUMNS, COLUMNS, ChangeFilter, bound_of, quoted
 from stele.common.cells import cell_text
 from stele.common.files import write_whole
+from stele.common.outputs import check_output
 from stele.format.names import OWN_LEDGERS
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.system import SYSTEM_TABLES
@@ -115,6 +116,7 @@ def changes(
             with QueryProgress():
                 answer, signed = found.query_with_receipt(text, *values, timeout_s=query_timeout_s)
             if receipt is not None:
+                check_output(receipt, "a receipt")
                 write_whole(receipt, signed)
             search = ChangeSearch(found, wanted, answer.read_seq or 0, shows_acts=shows_acts)
             _print(search.with_acts(answer), session, columns, act_mark="  (not cosigned)")

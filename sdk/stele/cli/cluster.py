@@ -28,6 +28,7 @@ from stele.cli.waiting import (
 )
 from stele.client import BlockingClient, ClusterStatus, NotFound, Unavailable
 from stele.common.files import write_private
+from stele.common.outputs import check_output
 
 MEMBER_COLUMNS = ("id", "zone", "role", "voter", "healthy", "lag", "lag_s", "raft", "http")
 ZONE_COLUMNS = ("zone", "voters", "can_lose", "why")
@@ -190,6 +191,7 @@ def _save_diagnostics(path: Path, found: Diagnostics, findings: list[Finding]) -
         "status": found.status,
         "nodes": {node: report.shareable() for node, report in found.nodes.items()},
     }
+    check_output(path, "a diagnostics file")
     try:
         write_private(path, msgspec.json.format(msgspec.json.encode(saved)) + b"\n")
     except OSError as error:

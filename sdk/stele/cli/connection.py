@@ -31,7 +31,10 @@ from stele.verify.policy import TrustPolicy as Policy
 Flag = Annotated[bool, Parameter(negative="")]
 File = Annotated[
     str | None,
-    Parameter(name=["--output", "-o"], help="File to write, atomically. By default standard output."),
+    Parameter(
+        name=["--output", "-o"],
+        help="File to write, atomically; it replaces only its own kind. By default standard output.",
+    ),
 ]
 
 ENDPOINTS_DEFAULT = "http://127.0.0.1:7400"

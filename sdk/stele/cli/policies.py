@@ -18,7 +18,7 @@ from stele.client.limits import FOLLOW_KEYS_PAUSE_S, FOLLOW_KEYS_TIMEOUT_S
 from stele.client.trust.key_changes import ledger_of
 from stele.client.trust.making import add_former_keys
 from stele.client.trust.policy import parse_key
-from stele.common.files import destination
+from stele.common.outputs import output_file
 from stele.verify.errors import Unsigned
 from stele.verify.origin import Origin
 from stele.verify.policy import FormerKeys, TrustPolicy
@@ -103,7 +103,7 @@ def _warn(text: str) -> None:
 
 
 def _write(policy: TrustPolicy, file: File) -> None:
-    with destination(file) as out:
+    with output_file(file, "a trust policy") as out:
         out.write(str(policy).encode())
 
 

@@ -23,7 +23,8 @@ from stele.cli.series import OfSeries, hinting_at_series
 from stele.cli.series_queries import check_for_series, write_receipt
 from stele.cli.source_time import NOW, SourceMoment, tables_in
 from stele.client.queries.changes import quoted
-from stele.common.files import destination, write_whole
+from stele.common.files import write_whole
+from stele.common.outputs import output_file
 from stele.format.deprecation import moved
 from stele.load.sources import read_whole
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
@@ -80,7 +81,7 @@ def get_receipt(
             data=not without_data,
             warn=lambda notice: complain(f"warning: {notice}"),
         )
-    with destination(file) as out:
+    with output_file(file, "a receipt") as out:
         out.write(text)
 
 
@@ -92,7 +93,7 @@ def get_block_receipt(
     with connection.open(first_use=True) as client:
         connection.trusted_key(client, ledger)
         text = client.ledger(ledger).block_receipt(seq)
-    with destination(file) as out:
+    with output_file(file, "a receipt") as out:
         out.write(text)
 
 
@@ -150,7 +151,7 @@ def get_query_receipt(
                 return code
         else:
             text = receipt_of(ledger)
-            with destination(file) as out:
+            with output_file(file, "a receipt") as out:
                 out.write(text)
     if cosigned:
         return Exit.OK

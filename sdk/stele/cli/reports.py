@@ -33,6 +33,7 @@ from stele.client.times import time_text
 from stele.client.trust.policy import parse_key
 from stele.common.drafts import one_writer
 from stele.common.files import write_together
+from stele.common.outputs import Kind, check_output
 from stele.common.text import restored
 from stele.format.note import sign_note
 from stele.format.wording import plural
@@ -50,6 +51,7 @@ from stele.verify.withheld import LateErasure, WithheldPlaces
 report_app = App(name="report", help="Reports for auditors: what was verified, and events in a period.")
 
 REPORT_SIZE_BYTES_MAX = 64 << 20
+_KINDS: dict[str, Kind] = {".json": "a report", ".html": "a report's page", ".note": "a report's signature"}
 _SIGNED = "stele.report/v1"
 _KEYS_DENIED = JournalReport(
     ledger="$system", fault="the server denies this ledger, which every cluster has and everybody may read"
@@ -93,13 +95,15 @@ def create_report(
     """
     if signer is not None and signing_key_file is None:
         raise UsageError("--signer needs --signing-key-file: without a key, the report is not signed")
+    stem = Path(ledger) if file is None else file
+    for suffix, kind in _KINDS.items():
+        check_output(stem.with_name(stem.name + suffix), kind)
     authorities = read_authorities(timestamp_ca_file)
     made_at = now()
     period = Period(_moment(begin), made_at if end is None else _moment(end))
     with connection.open(first_use=True) as client:
         _check_period(client, ledger, period, made_at)
         report = _examined(client, ledger, period, made_at, connection, authorities)
-    stem = Path(ledger) if file is None else file
     key = None if signing_key_file is None else signing_key(signer or "auditor", signing_key_file)
     check = (
         "" if key is None else f"stele report verify {shlex.quote(stem.name)}.json --key {key.verifier_key()}"
@@ -113,8 +117,7 @@ def create_report(
         complain(f"signed with {key.verifier_key()}")
     with one_writer(stem):
         # A former .note is deleted, because it signs the replaced report.
-        suffixes = (".json", ".html", ".note")
-        write_together({stem.with_name(stem.name + suffix): files.get(suffix) for suffix in suffixes})
+        write_together({stem.with_name(stem.name + suffix): files.get(suffix) for suffix in _KINDS})
     complain(f"wrote {', '.join(stem.name + suffix for suffix in files)}")
     if report.importing:
         complain("the ledger's import is unfinished, so its rules do not protect it: see the report")

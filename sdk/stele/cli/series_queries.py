@@ -13,7 +13,7 @@ from stele.cli.series import Periods
 from stele.cli.source_time import SourceMoment, tables_in
 from stele.client import BlockingClient, Invalid, NotFound, VerificationFailed
 from stele.client.trust.policy import parse_key
-from stele.common.files import destination
+from stele.common.outputs import output_file
 from stele.period.listing import SeriesList
 from stele.period.names import RECORDS_TABLE, list_name
 from stele.period.receipts import SeriesReceipt, record_key, verify_absence, verify_list, with_period
@@ -79,7 +79,7 @@ def write_receipt(
     text = msgspec.json.encode(SeriesReceipt("series", name, records, parts))
     if len(text) > ANSWER_RECEIPT_SIZE_BYTES_MAX:
         raise UsageError("the receipt would be too large to verify: select fewer rows or fields")
-    with destination(file) as out:
+    with output_file(file, "a receipt") as out:
         out.write(text)
     complain(_SCOPE)
     return Exit.OK

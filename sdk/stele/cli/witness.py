@@ -12,7 +12,7 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.client import SteleError, Unavailable
 from stele.client.transport.proxies import service_session
 from stele.client.trust.witnesses import ask_witness, has_cosigned
-from stele.common.files import destination
+from stele.common.outputs import output_file
 from stele.format.cosignature import Cosigner
 from stele.format.errors import InvalidNote
 from stele.key_files.private_keys import PrivateKeyInvalid, load_or_create_key
@@ -84,7 +84,7 @@ def cosign_checkpoint(ledger: str, /, *, file: File = None, connection: Connecti
         raise UsageError("give the policy that names the witnesses: --policy FILE")
     policy = read_policy(connection.policy)
     note = asyncio.run(_cosigned(ledger, policy, connection))
-    with destination(file) as out:
+    with output_file(file, "a checkpoint") as out:
         out.write(note.encode())
     try:
         parse_checkpoint(note, policy.for_origin(note.partition("\n")[0]))

@@ -135,12 +135,17 @@ def put_in_place(source: Path, path: Path, dir_fd: int | None = None, *, syncs: 
             raise
 
 
+def has_content(path: Path) -> bool:
+    """Whether writing to the path would replace a file that is not empty. Raises OSError."""
+    return path.is_file() and not is_special(path) and path.stat().st_size > 0
+
+
 def token_in(path: Path) -> str | None:
     """The key id of the API token in a file that a new token is to replace; None if there is no content.
 
     Raises FileExistsError for other content, which would be lost, and OSError.
     """
-    if not path.is_file() or not path.stat().st_size:
+    if not has_content(path):
         return None
     with path.open("rb") as file:
         key_id = key_id_of(file.read(1024).decode(errors="replace").strip())

@@ -10,7 +10,7 @@ import msgspec
 from stele.client import ServerFailed
 from stele.client.journal.export import ExportHead
 from stele.common.errors import InputError
-from stele.common.files import is_special
+from stele.common.files import has_content
 from stele.load.sources import opened
 from stele.verify.limits import EXPORT_LINE_SIZE_BYTES_MAX
 
@@ -47,8 +47,7 @@ class FormerExport:
         self._lines.close()
 
     def _read(self) -> Generator[bytes, None, None]:
-        path = Path(self._file)
-        if self._file == "-" or not path.is_file() or is_special(path) or not path.stat().st_size:
+        if self._file == "-" or not has_content(Path(self._file)):
             return
         try:
             with opened(self._file) as source:

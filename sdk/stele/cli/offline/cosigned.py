@@ -131,11 +131,11 @@ def _shown_rows(rows: _Rows | list[Any], *, is_json: bool) -> dict[str, list[Any
 
 
 def _save_csv(path: str, rows: _Rows | list[Any]) -> None:
-    from stele.common.files import destination  # It loads the encryption, which verifying does not need.
+    from stele.common.outputs import output_file  # It loads the encryption, which verifying does not need.
 
     if path == "-":
         raise InputError("--csv needs a file, because standard output has the verdict")
-    with destination(path) as out:
+    with output_file(path, "other") as out:
         for cells in _cells(rows):
             out.write(csv_line(cells).encode())
 
