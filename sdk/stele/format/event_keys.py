@@ -17,4 +17,4 @@ def is_event_key(key: str) -> bool:
 
 def time_prefix(time: datetime) -> str:
     """The beginning of a key, such as `2027-02-14T08:15:00.000000Z`. `time` must have a zone."""
-    return time.astimezone(UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "Z"
+    return time.astimezone(UTC).isoformat("T", "microseconds").removesuffix("+00:00") + "Z"

@@ -45,12 +45,14 @@ def _record(
     fields, document = parse_document(text) or (_key_fields(text, rules), None)
     if not RESERVED_FIELDS.isdisjoint(fields):
         document = None
-    time, has_id, readable = rules.time_in(fields), rules.has_id(fields), None
+    times, has_id, readable = rules.times_in(fields), rules.has_id(fields), None
     if document is None or len(document) > DOCUMENT_SIZE_BYTES_MAX:
         readable = form or readable_fields(text)
-        time = time or rules.time_in(readable)
+        if times[0] is None:
+            times = rules.time_in(readable), None
+    time = times[0]
     if has_id:
-        keys = rules.keys_by_content(document or text, time, rules.former_time_in(fields))
+        keys = rules.keys_by_content(document or text, *times)
     elif readable and rules.has_id(readable):
         keys = rules.keys_by_content(document or text, time)
     else:

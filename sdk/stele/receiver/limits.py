@@ -68,8 +68,8 @@ DEPTH_MAX = JSON_DEPTH_MAX - 5
 """The nesting limit of a record. A batch request wraps each document in five more levels."""
 
 CHUNK_RECORDS_MAX = 1_000
-CHUNK_FORMER_KEYS_MAX = 500
-"""Each former key is a condition. A node takes 4,096 conditions from all requests that write at once."""
+CHUNK_FORMER_KEYS_MAX = 1_000
+"""Each former key is a condition. A node takes 1,000 conditions in a transaction."""
 CHUNK_SIZE_BYTES = 512 << 10
 """The target size of the records in one transaction. The last record may exceed it."""
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, tzinfo
 from decimal import Decimal
+from functools import cached_property
 from typing import Literal
 
 import msgspec
@@ -38,6 +39,7 @@ _MICROSECONDS_BY_DIGITS = {10: Decimal(10**6), 13: Decimal(1000), 16: Decimal(1)
 _epoch_number = re.compile(r"([1-9][0-9]{9,18})(\.[0-9]{1,18})?").fullmatch
 _time_and_zone = re.compile(r"(.{10,14}:.{1,30}?) ?([A-Z]{3,5})?").fullmatch
 _DIGEST_SIZE_BYTES = 16
+_DIGEST_LENGTH = 2 * _DIGEST_SIZE_BYTES
 
 
 class Record(msgspec.Struct, gc=False):
@@ -150,35 +152,50 @@ class KeyRules:
         return field_of(fields, self.id_field) not in (None, "")
 
     def time_in(self, fields: Mapping[str, object]) -> datetime | None:
-        for path in self.time_fields:
-            value = field_of(fields, path)
-            if value is not None and (time := time_of(value) or _local_time_of(value, self.time_zone)):
-                return time
-        return None
+        return self.times_in(fields)[0]
 
-    def former_time_in(self, fields: Mapping[str, object]) -> datetime | None:
-        """The record's time as release 0.4.0 would read it. That release takes only one --time-field."""
-        for path in TIME_FIELDS if self.time_fields == TIME_FIELDS else self.time_fields[:1]:
-            if (time := time_of(field_of(fields, path))) is not None:
-                return time
-        return None
+    def times_in(self, fields: Mapping[str, object]) -> tuple[datetime | None, ...]:
+        """The record's time, and then its time as release 0.4.0 reads it, if that may differ."""
+        for path in self.time_fields:
+            if (value := field_of(fields, path)) is None:
+                continue
+            if time := time_of(value):
+                return (time,) if path in self._former_time_fields else (time, None)
+            if time := _local_time_of(value, self.time_zone):
+                former = (time_of(field_of(fields, each)) for each in self._former_time_fields)
+                return time, next(filter(None, former), None)
+        return (None,)
+
+    @cached_property
+    def _former_time_fields(self) -> tuple[str, ...]:
+        """Release 0.4.0 takes only one --time-field."""
+        return TIME_FIELDS if self.time_fields == TIME_FIELDS else self.time_fields[:1]
+
+    @cached_property
+    def _keyed_hash(self) -> hmac.HMAC | None:
+        """Copying this hash costs less than setting up the secret for each record."""
+        return None if self.secret is None else hmac.new(self.secret, digestmod="sha256")
 
     def digests(self, content: bytes) -> list[str]:
         """The hash for a new key, and then the hash that a receiver without a secret has used."""
-        hashes = [hashlib.sha256(content).digest()]
-        if self.secret is not None:
-            hashes.insert(0, hmac.digest(self.secret, content, "sha256"))
-        return [each[:_DIGEST_SIZE_BYTES].hex() for each in hashes]
+        plain = hashlib.sha256(content).hexdigest()[:_DIGEST_LENGTH]
+        if self._keyed_hash is None:
+            return [plain]
+        keyed = self._keyed_hash.copy()
+        keyed.update(content)
+        return [keyed.hexdigest()[:_DIGEST_LENGTH], plain]
 
     def keys_by_content(self, content: bytes, *times: datetime | None) -> list[str]:
         """Derive a record's key, and then its former keys, from its content and the readings of its time.
 
         Used for records that contain an id: only then does equal content imply a duplicate.
         """
-        prefixes = dict.fromkeys(
-            UNTIMED_PREFIX if time is None else time_prefix(time) + "-" for time in times
-        )
+        prefixes = dict.fromkeys(map(_key_prefix, times))
         return [prefix + digest for digest in self.digests(content) for prefix in prefixes]
+
+
+def _key_prefix(time: datetime | None) -> str:
+    return UNTIMED_PREFIX if time is None else time_prefix(time) + "-"
 
 
 def key_by_position(time: datetime, batch_id: str, position: int) -> str:

@@ -85,11 +85,7 @@ class Writing:
             self._created_seq = (await ledger.table(self._table)).created_seq
         if together := [record for record in self._pending.values() if record.form != "attachment"]:
             try:
-                write = self._transaction(together)
-                if write.conditions:
-                    await ledger.write(write.operations, conditions=write.conditions, read_seq=write.read_seq)
-                else:
-                    await ledger.write_json(msgspec.json.encode({"operations": write.operations}))
+                await ledger.write_json(_encoded(self._transaction(together)))
             except SteleError as error:
                 if not _is_duplicate(error) and error.slug not in _CONTENT_REFUSED:
                     raise
@@ -179,6 +175,12 @@ class Writing:
         puts = [Put(self._table, record.key, msgspec.Raw(record.document)) for record in records]
         unused = [Unchanged(self._table, key) for record in records for key in record.former_keys]
         return Write(puts, unused, self._created_seq if unused else None)
+
+
+def _encoded(write: Write) -> bytes:
+    """The request's body. `Ledger.write` would check the type of every value, at a tenth of all work."""
+    conditions = {"conditions": write.conditions, "read_seq": write.read_seq} if write.conditions else {}
+    return msgspec.json.encode({"operations": write.operations, **conditions})
 
 
 def _is_duplicate(error: SteleError) -> bool:
