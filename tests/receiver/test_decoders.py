@@ -372,7 +372,7 @@ def test_an_odd_value_leaves_the_other_fields_readable():
 @pytest.mark.parametrize(
     ("body", "field"),
     [
-        ({"logs": [{}, {}]}, "logs"),
+        ({"host": "a", "logs": [{}, {}]}, "logs"),
         ({"time": TIME, "data": {"logs": [{"time": TIME}]}}, "data.logs"),
         ({"time": TIME, "targets": [{}, {}]}, None),
         ({"tags": ["a", "b"]}, None),
@@ -381,3 +381,24 @@ def test_an_odd_value_leaves_the_other_fields_readable():
 def test_the_field_of_a_wrapped_batch_is_named(body, field):
     (record,) = json_records(json.dumps(body).encode(), KeyRules("id"))
     assert record.batch_field == field
+
+
+@pytest.mark.parametrize("indent", [None, 1])
+@pytest.mark.parametrize(
+    ("wrap", "is_batch"),
+    [
+        (lambda records: {"Records": records}, True),
+        (lambda records: {"data": {"logs": records}}, True),
+        (lambda records: {"kind": "EventList", "apiVersion": "v1", "metadata": {}, "items": records}, True),
+        (lambda records: {"kind": "order", "items": records}, False),
+        (lambda records: {"kind": "PriceList", "metadata": {"user": "u-1"}, "items": records}, False),
+        (lambda records: {"items": records, "metadata": {"user": "u-1"}}, False),
+        (lambda records: {"order": {"items": records}, "user": "u-1"}, False),
+        (lambda records: {"added": records, "removed": records}, False),
+    ],
+)
+def test_a_wrapper_without_content_is_split_by_default(wrap, is_batch, indent):
+    records = [{"n": 1}, {"n": 2}]
+    body = 2 * (json.dumps(wrap(records), indent=indent) + "\n")
+    found = [stored(each) for each in json_records(body.encode(), KeyRules())]
+    assert found == 2 * (records if is_batch else [wrap(records)])

@@ -161,6 +161,11 @@ async def test_a_request_may_have_more_former_keys_than_a_transaction(sender, le
     assert len(await documents(ledger)) == len(records)
 
 
+async def test_former_keys_do_not_split_a_full_chunk(sender, ledger):
+    assert await sender.post(lines(*({"id": each} for each in range(limits.CHUNK_RECORDS_MAX)))) == 200
+    assert len({each.seq for each in await documents(ledger)}) == 1
+
+
 async def test_repeats_are_stored_once_and_erased_records_stay_erased(sender, ledger):
     first, changed, plain = {"id": 1, "ts": 1800000000}, {"id": 1, "ts": 1800000001}, {"ts": 1800000002}
     assert await sender.post(lines(first, first, plain)) == 200

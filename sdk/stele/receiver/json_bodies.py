@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import io
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -19,6 +19,9 @@ _has_joined_objects = re.compile(rb"\}[ \t\r]*+\{").search
 _has_line_of_json = re.compile(rb'^[ \t\r]*+\{[ \t]*+(?:".*)?\}[ \t\r]*+$', re.MULTILINE).search
 _has_control_byte = re.compile(rb"[\x00-\x06\x0e-\x1a]").search
 _is_binary_type = re.compile("protobuf|msgpack|cbor").search
+_has_array_of_objects = re.compile(rb":\s*+\[\s*+\{").search
+_begins_wrapper = re.compile(rb'((?:\s*+\{\s*+"[^"\\]*+"\s*+:){1,3})\s*+\[\s*+\{').match
+_begins_kubernetes_list = re.compile(rb'\s*+\{\s*+"kind"\s*+:\s*+"\w*List"\s*+,\s*+"apiVersion"').match
 _KUBERNETES_LIST_NAMES = ("kind", "apiVersion", "metadata")
 
 
@@ -36,6 +39,8 @@ def split(body: bytes, content_type: str, records_fields: Sequence[str]) -> Text
             texts = Texts(text for line in texts for text in _objects(line))
     if records_fields:
         return Texts(record for text in texts for record in _unwrapped(text, records_fields))
+    if _has_array_of_objects(body):
+        return Texts(record for text in texts for record in _unwrapped_if_bare(text))
     return texts
 
 
@@ -83,11 +88,30 @@ def _objects(line: bytes) -> Iterator[bytes]:
     yield line[start:]
 
 
-def _unwrapped(text: bytes, paths: Sequence[str]) -> Iterator[bytes]:
+def _unwrapped_if_bare(text: bytes) -> Iterable[bytes]:
+    """The records of a wrapper that has nothing but an array of objects, or else the whole text.
+
+    An object with other members may be one event, such as an order with its items.
+    """
+    if _begins_kubernetes_list(text):
+        return _unwrapped(text, ["items"], only_bare=True)
+    if wrapper := _begins_wrapper(text):
+        path = b".".join(wrapper[1].split(b'"')[1::2]).decode(errors="replace")
+        return _unwrapped(text, [path], ignored=(), only_bare=True)
+    return (text,)
+
+
+def _unwrapped(
+    text: bytes,
+    paths: Sequence[str],
+    ignored: Sequence[str] = _KUBERNETES_LIST_NAMES,
+    *,
+    only_bare: bool = False,
+) -> Iterator[bytes]:
     """Yield the records in the arrays at `paths`, as in `{"Records": […]}`, or else the whole text.
 
     If the enclosing object has other members, yield it as a last record, with those arrays replaced by `[]`.
-    The members in _KUBERNETES_LIST_NAMES do not count.
+    With `only_bare`, yield only the whole text in that case. The members in `ignored` do not count.
     """
     scanner, records, wrapper = Scanner(text), Texts(), bytearray()
     copied_to, has_content = 0, False
@@ -105,12 +129,15 @@ def _unwrapped(text: bytes, paths: Sequence[str]) -> Iterator[bytes]:
                 read_object(path + ".")
             else:
                 scanner.value()
-                has_content |= path not in _KUBERNETES_LIST_NAMES
+                has_content |= path not in ignored
 
     try:
         read_object("")
         scanner.finish()
     except Malformed:
+        yield text
+        return
+    if only_bare and has_content:
         yield text
         return
     yield from records
