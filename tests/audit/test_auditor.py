@@ -95,6 +95,18 @@ async def test_an_old_checkpoint_of_another_journal_is_evidence(tmp_path: Path) 
     assert (tmp_path / "evidence-0.note").read_text(encoding="utf-8") == other.journal.cosigned(9)
 
 
+async def test_new_evidence_replaces_none_after_a_case_was_closed(tmp_path: Path) -> None:
+    open_case = [tmp_path / f"evidence-1.{suffix}" for suffix in ("ndjson", "note")]
+    for file in open_case:
+        file.write_bytes(b"kept")
+    other = Log()
+    for number in range(5):
+        other.put(f"k{number}", {"n": -1})
+    with pytest.raises(VerificationFailed, match="evidence"):
+        await audited(served(filled(5), signed=other), tmp_path)
+    assert [file.read_bytes() for file in open_case] == [b"kept", b"kept"]
+
+
 async def test_a_lost_log_key_that_was_reset_leaves_the_copy_valid(tmp_path: Path) -> None:
     """Older checkpoints are signed by a key that the new policy does not name."""
     old, new = filled(5), filled(5, seed=2)

@@ -16,6 +16,7 @@ import shutil
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from itertools import count
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
@@ -267,10 +268,13 @@ class JournalCopy:
             raise CopyDamaged(f"cannot write {self.directory}: {error.strerror or error}") from error
 
     def refuse(self, incoming: Incoming, note: str) -> Path:
-        """Save blocks that contradict a signed checkpoint as evidence; return the path."""
+        """Save blocks that contradict a signed checkpoint as evidence; return the path.
+
+        Erasures never change evidence: the accused cluster orders them, and a content may be the proof.
+        """
         incoming.close()
-        number = sum(1 for _ in self.directory.glob("evidence-*.note"))
-        evidence = self.directory / f"evidence-{number}.ndjson"
+        paths = (self.directory / f"evidence-{number}.ndjson" for number in count())
+        evidence = next(each for each in paths if not (each.exists() or each.with_suffix(".note").exists()))
         with _writing(evidence):
             os.replace(self._incoming, evidence)
             write_private(evidence.with_suffix(".note"), note.encode())
