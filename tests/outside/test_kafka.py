@@ -241,6 +241,18 @@ def test_the_broker_creates_a_missing_topic(site):
     assert seqs == sorted(set(seqs))
 
 
+def test_a_topic_that_was_created_again_stops_the_sink(site, tmp_path):
+    site.ledger.put("orders", "k", {})
+    site.sink()
+    site.broker.administer("delete_topics", site.topic)
+    site.broker.settle()
+    site.broker.create_topic(site.topic)
+    site.sink(code=4)
+    (tmp_path / "position").unlink()
+    site.sink()
+    site.check()
+
+
 def test_the_sink_waits_for_a_topic_that_is_not_created_automatically(site):
     site.ledger.put("orders", "k", {})
     site.allow(AclOperation.WRITE)

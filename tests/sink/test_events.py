@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 from standardwebhooks.webhooks import Webhook
 
-from stele.client import Ledger, Put
+from stele.client import Delete, Ledger, Put
 from stele.common.files import write_private
 from stele.sink.kafka import KafkaDestination
 from stele.sink.webhook import retry_after_s
@@ -450,6 +450,47 @@ def test_a_repeated_event_lacks_an_erased_context_that_a_follower_still_has(
     last = last_events(brokers)["k"]
     assert "SECRET" not in str(last)
     assert (last["document"]["note"], last["context_erased"]) == ("kept", erased.seq)
+
+
+@pytest.mark.parametrize("policy", ["compact", "delete"])
+def test_no_last_event_of_a_compacted_topic_keeps_an_erased_context(
+    books, brokers, tmp_path, monkeypatch, policy
+):
+    describe_as(monkeypatch, policy)
+    books.create_table("others")
+    books.put("postings", "deleted", {})
+    puts = [Put("postings", key, {"n": 1}) for key in ("kept", "rewritten", "erased")]
+    operations = [*puts, Delete("postings", "deleted"), Put("others", "unselected", {})]
+    written = books.with_context({"by": "SECRET"}).write(operations)
+    books.put("postings", "rewritten", {"n": 2})
+    books.erase("postings", "erased", "all", reason="asked")
+    assert to_kafka(books, brokers, tmp_path, "", "--table", "postings") == 0
+    before = len(consumed(brokers))
+    books.erase("_stele_contexts", written.tx, "all", reason="asked")
+    assert to_kafka(books, brokers, tmp_path, "", "--table", "postings") == 0
+    assert len(consumed(brokers)) - before == (3 if policy == "compact" else 1)
+    last = last_events(brokers)
+    assert ("SECRET" in str(last)) == (policy == "delete")
+    assert [last[key]["document"] for key in ("kept", "rewritten")] == [{"n": 1}, {"n": 2}]
+
+
+@pytest.mark.parametrize("while_running", [False, True])
+def test_the_sink_stops_at_a_topic_that_was_created_again(
+    books, brokers, tmp_path, monkeypatch, while_running
+):
+    ids = ["first"]  # The mock cluster neither describes nor deletes topics.
+    monkeypatch.setattr(KafkaDestination, "_topic_id", lambda _: ids.pop(0) if ids[1:] else ids[0], False)
+    books.put("postings", "a", {})
+    assert to_kafka(books, brokers, tmp_path) == 0
+    sent = len(consumed(brokers))
+    ids[:] = ["first", "second"] if while_running else ["second"]
+    if while_running:
+        books.put("postings", "b", {})
+    assert [to_kafka(books, brokers, tmp_path) for _ in range(2)] == [4, 4]
+    assert len(consumed(brokers)) == sent
+    (tmp_path / "position").unlink()
+    assert [to_kafka(books, brokers, tmp_path) for _ in range(2)] == [0, 0]
+    assert len(consumed(brokers)) == 2 * sent + while_running
 
 
 def test_a_webhook_goes_through_the_proxy_and_keeps_its_password(books, receiver, tmp_path):

@@ -11,7 +11,7 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
-from confluent_kafka import KafkaError, KafkaException, Message, Producer
+from confluent_kafka import KafkaError, KafkaException, Message, Producer, TopicCollection
 from confluent_kafka.admin import (  # type: ignore[attr-defined]
     AdminClient,
     ClusterMetadata,
@@ -21,8 +21,9 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]
 from msgspec.structs import replace
 
 from stele.client import Gone, Invalid, Ledger, NotFound, SteleError
-from stele.rules.system import SYSTEM_TABLES
-from stele.sink.changes import ABSENT, RawChange
+from stele.format.names import table_name
+from stele.rules.system import CONTEXTS_TABLE, SYSTEM_TABLES
+from stele.sink.changes import ABSENT, RawChange, selected
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationDown, DestinationRefused
 from stele.sink.events import Event, events_of
@@ -100,12 +101,14 @@ class KafkaDestination:
         self._admin: AdminClient | None = None
         self._was_compacted: bool | None = None
         self._is_first_open = True
+        self._tables: tuple[str, ...] = ()
         self._topic = topic
         self._properties = {**_DEFAULTS, **properties, **_REQUIRED}
         self._position = position
 
     @asynccontextmanager
     async def open(self, ledger: Ledger, tables: tuple[str, ...]) -> AsyncIterator[Progress]:
+        self._tables = tables
         brokers = sorted(each.strip() for each in self._properties["bootstrap.servers"].split(","))
         async with self._position.open(ledger, tables, f"{','.join(brokers)}/{self._topic}") as progress:
             await self._position.rule_out_bare_erasure(ledger)
@@ -121,6 +124,8 @@ class KafkaDestination:
                     # A broker that does not answer is reported by the next write.
                     with suppress(KafkaException, DestinationDown):
                         self._note_policy(await asyncio.to_thread(self._cleanup_policy))
+                if self._position.topic_id is not None:
+                    await self._check_topic()
                 yield progress
             finally:
                 self._discard_producer()
@@ -140,13 +145,19 @@ class KafkaDestination:
 
     async def write(self, ledger: Ledger, changes: Sequence[RawChange]) -> None:
         with self._position.advancing(changes[-1].position):
+            is_checked = self._position.topic_id is not None and await self._check_topic()
             await self._send(events_of(ledger.name, changes))
+            if not is_checked:  # The first message may have created the topic.
+                await self._check_topic()
             erased = {
                 (each.erasure.table, each.erasure.key): each.seq
                 for each in changes
                 if each.erasure is not None and each.erasure.table not in SYSTEM_TABLES
             }
-            may_compact = bool(erased) and await asyncio.to_thread(self._may_compact)
+            contexts = {
+                each.erasure.key: each.seq for each in changes if each.erasure and each.erases_context
+            }
+            may_compact = bool(erased or contexts) and await asyncio.to_thread(self._may_compact)
             async with aclosing(_current_events(ledger, erased)) as blocks:
                 async for events in blocks:
                     if not may_compact:
@@ -154,6 +165,25 @@ class KafkaDestination:
                         break
                     # Compaction keeps a key's last event, which must not be the erasure of an older version.
                     await self._send(events)
+            if may_compact:
+                for tx, erased_seq in contexts.items():
+                    await self._send(await _events_without_context(ledger, self._tables, tx, erased_seq))
+
+    async def _check_topic(self) -> bool:
+        """Raise DestinationRefused if the topic was created again. Returns False if Kafka does not tell."""
+        try:
+            topic_id = await asyncio.to_thread(self._topic_id)
+        except (KafkaException, DestinationDown):
+            return False  # The saved id stays, so a later check notices a change.
+        if topic_id is None:
+            return False
+        if self._position.topic_id not in (None, topic_id):
+            raise DestinationRefused(
+                f"topic {self._topic} was deleted and created again, so it lacks earlier events: "
+                "delete the sink's position file, so that it sends all events again"
+            )
+        self._position.note_topic_id(topic_id)
+        return True
 
     async def _send(self, events: Iterable[Event]) -> None:
         """Produce the events, and wait until all are acknowledged.
@@ -248,7 +278,7 @@ class KafkaDestination:
                 "current documents there: delete the sink's position file, so that it sends all events again"
             )
 
-    def _cleanup_policy(self) -> str:
+    def _admin_client(self) -> AdminClient:
         """Raises KafkaException."""
         metadata = self._metadata()
         if metadata.controller_id not in metadata.brokers:  # The request would wait for a controller.
@@ -256,6 +286,17 @@ class KafkaDestination:
         properties: dict[str, Any] = {**self._properties, "logger": _logger}
         self._admin = admin = AdminClient(properties) if self._admin is None else self._admin
         admin.poll(0)  # Unread log messages would stay in memory.
+        return admin
+
+    def _topic_id(self) -> str | None:
+        """None if the broker gives topics no ids. Raises KafkaException."""
+        admin, topics = self._admin_client(), TopicCollection([self._topic])
+        found = admin.describe_topics(topics, request_timeout=_REQUEST_TIMEOUT_S)[self._topic].result()
+        return str(found.topic_id) if found.topic_id.get_most_significant_bits() else None
+
+    def _cleanup_policy(self) -> str:
+        """Raises KafkaException."""
+        admin = self._admin_client()
         topic = ConfigResource(ResourceType.TOPIC, self._topic)
         settings = admin.describe_configs([topic], request_timeout=_REQUEST_TIMEOUT_S)[topic].result()
         policy = settings.get("cleanup.policy")
@@ -290,3 +331,23 @@ async def _current_events(
         if seq in erased_contexts:  # The stream may come from a follower that lacks this erasure.
             change = replace(change, context=ABSENT, context_erased=erased_contexts[seq])
         yield [each for each in events_of(ledger.name, [change]) if each.key in wanted]
+
+
+async def _events_without_context(
+    ledger: Ledger, tables: tuple[str, ...], tx: str, erased_seq: int
+) -> list[Event]:
+    """The events of a transaction that compaction would keep, without their erased context."""
+    (context,) = [each async for each in ledger.history(CONTEXTS_TABLE, tx, limit=1, verify=False)]
+    async with aclosing(ledger.changes_as(RawChange, from_seq=context.seq)) as changes:
+        change = selected(await anext(changes), tables)
+    current = []
+    for each in change.revisions:
+        if each.erased is None:
+            with suppress(NotFound, Gone):
+                async for newest in ledger.history(
+                    table_name(each.table_id), each.key, limit=1, verify=False
+                ):
+                    if (newest.seq, newest.version, newest.erased) == (change.seq, each.version, None):
+                        current.append(each)
+    change = replace(change, revisions=current, context=ABSENT, context_erased=erased_seq)
+    return list(events_of(ledger.name, [change]))

@@ -25,6 +25,8 @@ class _Saved(Progress, frozen=True):
     destination: str | None = None
     has_bare_erasure: bool = True
     """Whether an erasure may have been sent without the current document after it, as 0.6.0 always did."""
+    topic_id: str | None = None
+    """Kafka's id of the topic. A topic that is created again gets another id."""
 
 
 class PositionFile:
@@ -90,7 +92,7 @@ class PositionFile:
                     f"{self._path} is the position of another destination: give this sink its own position "
                     f"file. If only the address has changed, continue with --from {next_seq}"
                 )
-            self._save(own)
+            self._save(replace(own, topic_id=None))
         elif from_seq is not None and not own.first_seq <= from_seq <= next_seq:
             raise DestinationRefused(
                 f"{self._path} continues at block {next_seq}, and did not begin with block {from_seq}: "
@@ -140,6 +142,14 @@ class PositionFile:
     def note_bare_erasure(self) -> None:
         """Call inside `advancing`, which saves the note together with the position."""
         self._progress = replace(self._progress, has_bare_erasure=True)
+
+    @property
+    def topic_id(self) -> str | None:
+        return self._progress.topic_id
+
+    def note_topic_id(self, topic_id: str) -> None:
+        """Call inside `advancing`, which saves the id together with the position."""
+        self._progress = replace(self._progress, topic_id=topic_id)
 
     async def rule_out_bare_erasure(self, ledger: Ledger) -> None:
         """Clear `has_bare_erasure` if no block that may have been sent is an erasure."""
