@@ -55,7 +55,7 @@ def resume_expiry(world: World) -> None:
     tables = {each.id: each for each in copy.state.ledger.tables}
     for table_id, hold in copy.lost_holds:
         world.say(f"hold again {table_id} {hold}")
-        tables[table_id].rules.holds[copy.ledger.place_hold(table_id, **hold).id] = hold
+        tables[table_id].rules.holds[copy.place_hold(table_id, hold)] = hold
     world.say("resume expiry")
     if hasattr(copy.client, "resume_expiry"):  # A release may be under test.
         copy.node.stele("retention", "resume", "--yes")

@@ -193,7 +193,7 @@ def hold(world: World) -> None:
     scopes: list[dict[str, Any]] = [{"key": key}, {"key": key}, {"prefix": key[:4]}, {}]
     body = {**world.pick(scopes), "reason": world.mark("hold")}
     world.say(f"hold {table.id} {body}")
-    table.rules.holds[world.live.ledger.place_hold(table.id, **body).id] = body
+    table.rules.holds[world.live.place_hold(table.id, body)] = body
 
 
 def release(world: World, copy: Copy | None = None) -> None:

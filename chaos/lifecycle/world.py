@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import pickle
 import random
 from collections.abc import Callable, Sequence
@@ -56,6 +57,12 @@ class Copy:
         self.is_expiry_paused = False
         self.lost_holds: list[tuple[str, dict[str, Any]]] = []
         """The holds of former copies that nobody has released or placed again, with their table ids."""
+
+    def place_hold(self, table: str, terms: dict[str, Any]) -> int:
+        """Place a hold even if it has no contents to keep, and return its id. A release may be under test."""
+        if "future" in inspect.signature(self.ledger.place_hold).parameters:
+            terms = terms | {"future": True}
+        return self.ledger.place_hold(table, **terms).id
 
     def connect(self) -> None:
         """Makes a policy of the cluster's present keys, and a client with it."""

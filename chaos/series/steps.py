@@ -142,6 +142,8 @@ def _run_hold(world: World, action: str, period: str | None, table: str, *option
 
 def _place(world: World, period: str | None, table: str, key: str | None) -> None:
     options = ["--reason", f"case {next(world.numbers)}", *(["--key", key] if key else [])]
+    if key and has_option("hold create", "--future"):
+        options.append("--future")  # The event may be erased.
     placed = json.loads(_run_hold(world, "create", period, table, *options, "-o", "json"))
     world.model.holds.append(Hold(placed["id"], period, table, key))
 

@@ -32,22 +32,25 @@ async def check_former_keys(store: Store, reads: Reads, command: Erase) -> None:
     if not any(each and (each.primary_key or is_mirrored) for each in view.declarations(table).declared):
         return
     named: list[str] = []
-    async for key in _former_keys(store, reads, view, table, command.key):
-        named.append(repr(key))
+    async for key, version in _former_keys(store, reads, view, table, command.key):
+        # The key may have been filled again, as by `SET id = id - 1`, so later versions are another row's.
+        named.append(f"{key!r} up to version {version - 1}")
         if len(named) == _NAMED_MAX:
             break
     if named:
         raise Problem(
             "invalid-field",
             f"nothing was erased: row {command.key!r} of {table} may have had another primary key, whose "
-            f"history still has contents: {', '.join(named)}. If it was this row, erase that key first. "
-            "Otherwise name the versions instead of all",
+            f"history still has contents: {', '.join(named)}. If it was this row, first erase those versions "
+            "by their numbers. Otherwise name the versions instead of all",
             field="versions",
         )
 
 
-async def _former_keys(store: Store, reads: Reads, view: View, table: str, key: str) -> AsyncIterator[str]:
-    """Yield the keys with contents that were deleted in a block that inserted `key`."""
+async def _former_keys(
+    store: Store, reads: Reads, view: View, table: str, key: str
+) -> AsyncIterator[tuple[str, int]]:
+    """Yield the key and version of each delete in a block that inserted `key`, if contents precede it."""
     journal, table_id = store.journal(view.ledger), view.id_of(table)
     is_absent = True
     async for revision in _revisions(reads, view, table, key):
@@ -59,7 +62,7 @@ async def _former_keys(store: Store, reads: Reads, view: View, table: str, key: 
         for leaf in leaves:
             is_candidate = (leaf.table, leaf.op) == (table_id, "delete") and leaf.key != key
             if is_candidate and await _has_contents(reads, view, table, leaf.key, revision.seq):
-                yield leaf.key
+                yield leaf.key, leaf.version
 
 
 async def _has_contents(reads: Reads, view: View, table: str, key: str, before_seq: int) -> bool:

@@ -326,7 +326,7 @@ def test_a_statement_is_repeated_after_a_hold_in_its_table(post, sql, books):
         return f"{path}/commit"
 
     first = begin()
-    books.place_hold("s", reason="a case", key="another")
+    books.place_hold("s", reason="a case", key="another", future=True)
     advised("during the transaction: (repeat it)", post(first).json["detail"])
     accepted(post(begin()))
     assert written(books, "s") == [{"n": 1}, None, {"n": 2}]

@@ -116,8 +116,15 @@ def test_an_auditor_proves_what_it_may_not_read(
     reported = stele("report", "create", "cars", "--begin", "2026-01-01", "--file", tmp_path / "report")
     assert (reported.code, "except for the contents" in reported.err) == (0, True)
     assert "<strong>Verified, without reading contents" in (tmp_path / "report.html").read_text()
-    exported = stele("export", "cars")
-    assert (exported.code, "may not read them" in exported.err) == (0, True)
+    assert "warning: the contents" not in verified.err
+    export = tmp_path / "export"
+    refused = stele("export", "cars", "--file", export)
+    assert (refused.code, "--without-contents" in refused.err, export.exists()) == (7, True, False)
+    assert stele("export", "cars", "--to", verified.json["size"]).code == 7
+    exported = stele("export", "cars", "--file", export, "--without-contents")
+    assert (exported.code, "warning" in exported.err) == (0, False), exported.err
+    check = "verify", "--file", export, "--policy", policy
+    assert (stele(*check).code, stele(*check, "--without-contents").json["withheld"]) == (1, withheld)
 
     assert stele("receipt", "get", "cars", "t", "a", "--policy", policy).code == 7
     for arguments in (["get", "cars", "t", "a", "--without-data"], ["block", "cars", 2]):

@@ -38,9 +38,8 @@ def test_no_receipt_shows_the_terms_of_a_hold(books, caplog):
     books.query("CREATE TABLE sums (n INT)")
     books.query("CREATE PROVABLE INDEX by_n ON sums (n)")
     for table in ("t", "sums"):
-        books.place_hold(table, key="held-key", reason="fraud inquiry")
-        placed = books.place_hold(table, prefix="held-prefix", reason="fraud inquiry")
-    caplog.clear()  # Some of these holds cover no document.
+        books.place_hold(table, key="held-key", reason="fraud inquiry", future=True)
+        placed = books.place_hold(table, prefix="held-prefix", reason="fraud inquiry", future=True)
     for each in (*receipts(books), books.query_receipt("SELECT COUNT(*) FROM sums WHERE n = 1")):
         assert shown(each) == []
         assert placed.salt.encode() not in each

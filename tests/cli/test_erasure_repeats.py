@@ -267,7 +267,7 @@ def test_a_hold_that_the_restore_has_lost_is_named_and_stops_the_resumed_erasure
     hold = site.books.place_hold("t", reason="lawsuit", **extent)
     held_subject(site, code=8)
     site.restore()
-    site.books.place_hold("t", key="other", reason="another case")
+    site.books.place_hold("t", key="other", reason="another case", future=True)
 
     assert f"hold {hold.id} (lawsuit)" in site.repeat("e", code=4).err
     Path("e.json").rename("former.json")

@@ -184,7 +184,7 @@ def test_a_signer_reads_which_hold_is_released(
 ) -> None:
     key_file, note = tmp_path / "counsel.pem", tmp_path / "counsel.note"
     key = stele("approval", "key", "--sign-as", "counsel", "--key-file", key_file, "-o", "json").json["key"]
-    placing = ("hold", "create", ledger, "t", "--reason", "case 17", "--prefix", "2026-")
+    placing = ("hold", "create", ledger, "t", "--reason", "case 17", "--prefix", "2026-", "--future")
     hold = stele(*placing, "--release-key", key, "-o", "json").json["id"]
     sign = ("hold", "sign", ledger, "t")
     counsel = ("--key-file", key_file, "--name", "counsel", "-o", note)
@@ -209,7 +209,7 @@ def test_a_signer_reads_which_hold_is_released(
     assert stele("hold", "release", ledger, "t", hold, "--signed", note).code == 0
 
 
-def test_a_hold_that_covers_nothing_is_reported(stele: Stele, ledger: str) -> None:
+def test_a_hold_that_covers_nothing_is_refused(stele: Stele, ledger: str) -> None:
     assert stele("document", "put", ledger, "t", "2026-ada", "{}").code == 0
     for covered, is_mistaken in (
         (("--key", "2026-ada"), False),
@@ -218,8 +218,16 @@ def test_a_hold_that_covers_nothing_is_reported(stele: Stele, ledger: str) -> No
         (("--prefix", "2062"), True),
         ((), False),
     ):
-        placed = stele("hold", "create", ledger, "t", "--reason", "case 17", *covered)
-        assert (placed.code, "warning" in placed.err) == (0, is_mistaken), placed.err
+        command = "hold", "create", ledger, "t", "--reason", "case 17", *covered
+        placed = stele(*command)
+        if is_mistaken:
+            assert (placed.code, "--future" in placed.err) == (1, True), placed.err
+            placed = stele(*command, "--future")
+        assert (placed.code, "warning" in placed.err) == (0, False), placed.err
+    assert len(stele("hold", "list", ledger, "t", "-o", "json").json) == 5
+    assert stele("hold", "create", ledger, "tt", "--reason", "case 17").code == 3
+    assert stele("table", "create", ledger, "empty").code == 0
+    assert stele("hold", "create", ledger, "empty", "--reason", "case 17").code == 0
 
 
 class _InThreeDays(datetime):

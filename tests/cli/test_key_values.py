@@ -72,9 +72,9 @@ def test_a_key_of_an_existing_document_means_that_document(books):
 
 def test_a_hold_before_its_document_gets_the_key_that_the_document_will_have(books):
     filled(books, ONE)
-    assert place(books, key="50% off") == ("50%25 off", 2)
-    assert place(books, key="2026%2F17") == ("2026%2F17", 1)
-    assert place(books, prefix="2026/") == ("2026%2F", 2)
+    assert place(books, key="50% off", future=True) == ("50%25 off", 1)
+    assert place(books, key="2026%2F17", future=True) == ("2026%2F17", 0)
+    assert place(books, prefix="2026/", future=True) == ("2026%2F", 1)
 
 
 def test_typed_values_and_those_that_are_ambiguous(books):
@@ -86,7 +86,7 @@ def test_typed_values_and_those_that_are_ambiguous(books):
     assert place(books, key=("a,b", "c")) == (first, 0)
     books.create_table("typed", TYPED)
     values = 7, Decimal("9.5"), True, date(2026, 3, 1)
-    assert place(books, "typed", key=values) == ("7,9.50,true,2026-03-01", 1)
+    assert place(books, "typed", key=values, future=True) == ("7,9.50,true,2026-03-01", 0)
 
 
 def test_deleted_erased_and_dropped_documents(books):
@@ -97,7 +97,8 @@ def test_deleted_erased_and_dropped_documents(books):
     books.create_table("inv")
     assert place(books, former, key="a/1") == (deleted, 1)
     assert place(books, former, prefix="a") == ("a", 0)
-    assert place(books, former, key=erased) == (erased, 1)
+    with pytest.raises(Invalid, match="are erased"):
+        place(books, former, key=erased)
     with pytest.raises(Invalid):
         place(books, key="a/1")
 

@@ -50,8 +50,9 @@ def test_a_content_without_an_erasure_fails(
         failed = alone(*command.split())
         assert failed.code == 6, (command, failed.out, failed.err)
     assert "<strong>NOT VERIFIED</strong>" in Path("shop.html").read_text()
+    assert alone("export", "shop", "-o", "shop.ndjson").code == 4
     if fault == "marked on disk":
-        assert alone("export", "shop", "-o", "shop.ndjson").code == 0
+        assert alone("export", "shop", "-o", "shop.ndjson", "--without-contents").code == 0
         failed = alone("verify", "--file", "shop.ndjson")
         assert (failed.code, "erased by block 1000" in failed.err) == (6, True)
 
@@ -127,6 +128,10 @@ def test_a_file_that_lacks_contents_is_no_plain_success(alone: Stele, node: Serv
         alone("erasure", "create", "shop", "cars", "k", "--all", "--reason", "later", "--no-wait").code == 0
     )
     assert alone("export", "shop", "--to", size, "-o", "early.ndjson").code == 0
-    done = alone("verify", "--file", "early.ndjson", "--key", described["verifier_key"], "-o", "json")
+    command = "verify", "--key", described["verifier_key"], "-o", "json", "--file"
+    refused = alone(*command, "early.ndjson")
+    assert (refused.code, refused.out, "without a proved erasure" in refused.err) == (1, "", True)
+    done = alone(*command, "early.ndjson", "--without-contents")
     assert (done.code, done.json["result"]) == (0, "verified, except for the contents of 1 revision")
-    assert "without a proved erasure" in done.err
+    assert alone("export", "shop", "-o", "whole.ndjson").code == 0
+    assert alone(*command, "whole.ndjson").json["result"] == "verified"

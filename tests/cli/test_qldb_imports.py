@@ -103,10 +103,37 @@ def test_an_import_is_proved_only_by_a_comparison_under_a_policy(
     write_export(tmp_path / "export", journal, blocks)
     policy = tmp_path / "policy"
     assert stele("policy", "make", "$system", "-o", policy).code == 0
-    for options, proved in [(("--policy", policy), False), ((), False), (("--policy", policy), True)]:
+    for options, proved in [(("--policy", policy), True), ((), False), (("--policy", policy), True)]:
         done = stele("import", "qldb", tmp_path / "export", *options, "-o", "json")
         assert done.code == 0, done.err
         assert done.json["proved"] == proved
+
+
+def test_an_import_with_erased_contents_fails_only_under_a_policy(
+    stele: Stele, journal: Journal, tmp_path: Path
+) -> None:
+    write_export(tmp_path / "export", journal, [journal.put("T", CAR, {"n": 1})])
+    command, policy = ("import", "qldb", tmp_path / "export"), tmp_path / "policy"
+    assert stele(*command).code == 0
+    assert stele("policy", "make", journal.name, "-o", policy).code == 0
+    assert stele("erasure", "create", journal.name, "T", CAR, "--all", "--reason", "x", "--no-wait").code == 0
+    refused = stele(*command, "--policy", policy)
+    assert (refused.code, "leave out the policy" in refused.err) == (4, True), refused.err
+    assert stele(*command).code == 0
+
+
+def test_a_node_cannot_avoid_the_proof_by_denying_the_import(
+    stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_export(tmp_path / "export", journal, [journal.put("T", CAR, {"n": 1})])
+    assert stele("policy", "make", "$system", "-o", tmp_path / "policy").code == 0
+    send = BlockingLedger.import_qldb
+
+    def lying(self: BlockingLedger, lines: bytes, *, strand: str, first: int) -> QldbImported:
+        return msgspec.structs.replace(send(self, lines, strand=strand, first=first), finished=False)
+
+    monkeypatch.setattr(BlockingLedger, "import_qldb", lying)
+    assert stele("import", "qldb", tmp_path / "export", "--policy", tmp_path / "policy").code == 6
 
 
 @pytest.mark.parametrize(
@@ -372,7 +399,7 @@ def test_a_table_that_was_replaced_too_early_is_not_proved(
     assert not is_proved(stele, journal, tmp_path)
 
 
-def test_an_unfinished_import_is_not_proved_but_can_be_resumed_with_a_policy(
+def test_an_unfinished_import_is_proved_once_it_is_resumed_with_a_policy(
     stele: Stele, unfinished: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     policy = tmp_path / "policy"
@@ -386,7 +413,7 @@ def test_an_unfinished_import_is_not_proved_but_can_be_resumed_with_a_policy(
     with monkeypatch.context() as patch:
         patch.setattr(BlockingLedger, "import_qldb", lying)
         assert stele(*command, "--timeout-s", "2").code == 5
-    assert [stele(*command).json["proved"] for _ in range(2)] == [False, True]
+    assert [stele(*command).json["proved"] for _ in range(2)] == [True, True]
 
 
 def test_a_foreign_block_between_those_of_qldb(

@@ -181,6 +181,13 @@ def test_named_versions_and_rows_that_kept_their_key_are_erased_alone(books, sql
     assert with_contents(books, "claims") == ["A-1", "Y-1"]
 
 
+def test_a_statement_cannot_free_and_refill_a_key(node, books, sql):
+    sql("CREATE TABLE r (id int PRIMARY KEY)")
+    sql("INSERT INTO r VALUES (1), (2)")
+    body = {"statement": "UPDATE r SET id = id - 1", "dialect": "postgres"}
+    assert node.ask("POST", f"/v1/ledgers/{books.name}/query", body).json["sqlstate"] == "23505"
+
+
 def test_a_request_for_approval_names_the_former_key(books, sql):
     sql(MOVES[1])
     key = SigningKey("counsel", Ed25519PrivateKey.generate()).verifier_key()

@@ -23,6 +23,7 @@ from stele.client import (
     Unavailable,
     VerificationFailed,
 )
+from stele.client.erasure.inventory import Inventories
 from stele.client.erasure.versions import Erasures
 from stele.client.proofs.receipts import Receipts
 from stele.client.tables.retention import Retentions
@@ -143,6 +144,66 @@ def test_a_role_that_may_only_erase(tmp_path, scope):
                     shop.erase("cars", "a", "all", reason="x")
                 node.token("eve", "auditor", ledger="shop")
             assert shop.erase("cars", "a", "all", reason="x", warn=pytest.fail).versions == [(0, 0)]
+
+
+@pytest.fixture
+def eraser(tmp_path):
+    """The ledger for an administrator and for an eraser. Its document has two puts and a delete."""
+    with (
+        Guarded(tmp_path, {"access_control": True}) as node,
+        BlockingClient(node.url, token=node.admin) as admin,
+    ):
+        trust, shop = TrustPolicy(admin.create_ledger("shop").verifier_key), admin.ledger("shop")
+        shop.create_table("cars")
+        for _ in range(2):
+            shop.put("cars", "a", {})
+        shop.delete("cars", "a")
+        with BlockingClient(
+            node.url, token=node.token("eve", "eraser", ledger="shop"), trust=trust
+        ) as client:
+            yield shop, client.ledger("shop")
+
+
+@pytest.mark.parametrize("versions", ["all", [0, 1, 2]])
+def test_an_eraser_proves_earlier_erasures_without_the_history(eraser, versions):
+    admin, shop = eraser
+    shop.erase("cars", "a", [0], reason="x", warn=pytest.fail)
+    first = shop.erase("cars", "a", versions, reason="x", idempotency_key="once", warn=pytest.fail)
+    with pytest.raises(Conflict):
+        shop.erase("cars", "a", versions, reason="x", warn=pytest.fail)
+    admin.put("cars", "a", {})
+    warnings = []
+    assert (
+        shop.erase("cars", "a", versions, reason="x", idempotency_key="once", warn=warnings.append).seq
+        == first.seq
+    )
+    assert ["version 3" in each for each in warnings] == [True] * (versions == "all")
+
+
+@pytest.mark.parametrize("versions", ["all", [0, 1]])
+@pytest.mark.parametrize("claim", ["none", "erased", "delete", "later", "absent"])
+def test_an_eraser_notices_a_version_that_stays(eraser, monkeypatch, versions, claim):
+    _, shop = eraser
+    send, stored, made = Erasures.send_erasure, Inventories.stored, []
+
+    async def fewer(own, table, key, _, reason, repeat_key):
+        made.append(await send(own, table, key, [0], reason, repeat_key))
+        return made[0]
+
+    async def shown(*arguments):
+        first, second, third = await stored(*arguments)
+        claims = {
+            "erased": {"erased": made[0].seq},
+            "delete": {"is_delete": True},
+            "later": {"seq": made[0].seq},
+        }
+        second = msgspec.structs.replace(second, **claims.get(claim, {}))
+        return [first] if claim == "absent" else [first, second, third]
+
+    monkeypatch.setattr(Erasures, "send_erasure", fewer)
+    monkeypatch.setattr(Inventories, "stored", shown)
+    with pytest.raises(VerificationFailed):
+        shop.erase("cars", "a", versions, reason="x")
 
 
 def test_a_retention_without_its_proof_is_not_returned(here, monkeypatch):

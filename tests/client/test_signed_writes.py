@@ -531,7 +531,7 @@ async def test_a_first_rule_cannot_be_said_to_wait_for_approvals(
 
 async def test_a_release_is_proved(client: Client, ledger: str, monkeypatch: pytest.MonkeyPatch) -> None:
     here = client.ledger(ledger)
-    kept, other = [await here.place_hold("cars", key=key, reason="case 17") for key in "ab"]
+    kept, other = [await here.place_hold("cars", key=key, reason="case 17", future=True) for key in "ab"]
     call = LedgerSession.call
 
     async def lying(own: LedgerSession, request: Request) -> Any:
@@ -546,11 +546,13 @@ async def test_a_release_is_proved(client: Client, ledger: str, monkeypatch: pyt
 async def test_holds_are_proved_also_on_dropped_tables(client: Client, ledger: str) -> None:
     here, key = client.ledger(ledger), BEN.verifier_key()
     await here.create_table("boats")
-    first = await here.place_hold("boats", key="a", reason="case 17", release_keys=[key], release_quorum=1)
+    first = await here.place_hold(
+        "boats", key="a", reason="case 17", future=True, release_keys=[key], release_quorum=1
+    )
     note = await here.sign_release("boats", first.id, BEN)
     assert (await here.release_hold("boats", first.id, [note])).holds == []
     former = (await here.drop_table("boats")).id
-    by_name = await here.place_hold("boats", prefix="a", reason="case 18")
+    by_name = await here.place_hold("boats", prefix="a", reason="case 18", future=True)
     by_id = await here.place_hold(former, reason="case 19")
     for hold in (by_name, by_id):
         assert hold.table_id == former

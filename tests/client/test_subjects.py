@@ -12,6 +12,7 @@ from stele.client import (
     ApprovalRule,
     BlockingClient,
     Conflict,
+    ErasureIncomplete,
     ErasurePlan,
     Invalid,
     NotFound,
@@ -313,9 +314,11 @@ def test_writes_after_the_preview_are_reported_and_not_erased_unseen(books):
     books.put("cars", "a", {"moved": True})
     books.create_table("new")
     books.put("new", "b", {"patient": "Erika"})
-    result = erase(books, plan)
+    with pytest.raises(ErasureIncomplete) as raised:
+        erase(books, plan)
+    result = raised.value.result
     assert [(each.key, each.versions) for each in result.missed] == [("a", ((1, 1),)), ("b", ((0, 0),))]
-    result = erase(books, books.plan_erasure(**ERIKA, resume=plan))
+    result = erase(books, books.plan_erasure(**ERIKA, resume=plan), extend=result.proof)
     assert (keys(result.erased), result.kept) == (["a", "a", "b"], [])
 
 

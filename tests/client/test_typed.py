@@ -395,7 +395,7 @@ async def test_other_calls_take_uuids(books, tmp_path):
     assert (await books.erase("fees", KEY, "all", reason="asked", idempotency_key=UUID(int=3))).key == str(
         KEY
     )
-    assert (await books.place_hold("fees", key=OTHER, reason="case")).key == str(OTHER)
+    assert (await books.place_hold("fees", key=OTHER, reason="case", future=True)).key == str(OTHER)
     await books.set_approval_rules("fees", [ApprovalRule("put", 1, (ADA.verifier_key(),))])
     await books.approve(await books.request_put("fees", OTHER, Fee()), ADA)
     assert (await books.get("fees", OTHER)).data == STORED

@@ -171,9 +171,9 @@ def test_a_released_hold_protects_the_other_documents_again(pair, exported):
     hold = pair.old.place_hold(
         "t", prefix="a", reason="court", release_keys=[KEY.verifier_key()], release_quorum=1
     )
-    other = pair.old.place_hold("t", key="z", reason="other")
+    other = pair.old.place_hold("t", key="z", reason="other", future=True)
     note = pair.old.sign_release("t", hold, KEY)
-    later = pair.old.place_hold("t", key="y", reason="later")
+    later = pair.old.place_hold("t", key="y", reason="later", future=True)
     pair.old.release_hold("t", other.id)
     pair.old.release_hold("t", hold.id, [note])
     pair.old.erase("t", "a1", "all", reason="asked")
@@ -187,7 +187,7 @@ def test_a_released_hold_protects_the_other_documents_again(pair, exported):
         pair.new.erase("t", "a2", "all", reason="asked")
     pair.new.release_hold("t", again.id, [pair.new.sign_release("t", again, KEY)])
     assert "place it again" in warnings[0]
-    pair.new.place_hold("t", key=later.key, reason=later.reason)
+    pair.new.place_hold("t", key=later.key, reason=later.reason, future=True)
     pair.new.put("t", "y", {})
     with pytest.raises(Conflict, match="hold"):
         pair.new.erase("t", "y", "all", reason="asked")

@@ -79,7 +79,7 @@ def test_contents_that_are_now_withheld_are_kept(books, tmp_path, monkeypatch):
     monkeypatch.setattr(type(ledger), "export", as_an_auditor)
     assert refused(ledger, file)
     for _ in range(2):
-        assert export_journal(ledger, tmp_path / "own")
+        assert export_journal(ledger, tmp_path / "own", without_contents=True)
 
 
 def test_an_encrypted_export_cannot_be_compared_and_its_name_needs_a_recipient(books, tmp_path):

@@ -31,6 +31,8 @@ from stele.format.signed_write import ApprovalRule
 from stele.journal import abort_move, move_ledger, moving, verify_journal
 from storage.apply import machine
 from storage.check import fsck
+from tests.commands import stele
+from tests.node.guarded import Guarded
 from tests.node.served import ServedNode
 from tests.releases import python, tree_of
 from tests.waiting import eventually
@@ -405,3 +407,25 @@ def test_the_released_client_verifies_both_journals(pair, monkeypatch, tmp_path)
     for node in pair.nodes:
         options = "--endpoints", node.url, "--verifier-key", key_of(node)
         assert pair.name in python(tree_of("25dc6615"), "-c", program, "verify", pair.name, *options)
+
+
+def test_a_protected_ledger_moves_to_an_open_target_only_if_asked(nodes, tmp_path, monkeypatch):
+    monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
+    with (
+        Guarded(tmp_path, {"access_control": True}) as node,
+        BlockingClient(node.url, token=node.admin) as source,
+        BlockingClient(nodes[1].url) as target,
+    ):
+        source.create_ledger("secret")
+        with pytest.raises(Conflict, match="--open-target"):
+            move_ledger(source, target, "secret", keep_source=True)
+        assert "secret" not in [each.name for each in target.ledgers()]
+        source.ledger("secret").create_table("t")
+        token = tmp_path / "token"
+        token.touch(0o600)
+        token.write_text(node.admin)
+        options = "--endpoints", node.url, "--token-file", token, "--to", nodes[1].url, "--round-s-max", 60
+        assert stele("ledger", "move", "secret", *options).code == 4
+        moved = stele("ledger", "move", "secret", *options, "--open-target")
+        assert (moved.code, "access control" in moved.err) == (0, False), moved.err
+        target.ledger("secret").put("t", "k", {})

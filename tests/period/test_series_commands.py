@@ -47,6 +47,28 @@ def test_a_missing_period_fails_each_command(log, periods, run):
     run("erasure subject LOG --series --prefix z --reason asked --preview", 1)
 
 
+def test_a_hold_needs_contents_in_some_period(log, periods, run):
+    log.client.ledger(periods[-1]).put("events", "rare", {})
+    log.rotate(1)
+    create = "hold create LOG events --series --reason case"
+    for extent in ("--key rar", "--prefix z"):
+        assert "--future" in run(f"{create} {extent}", 1).err
+    assert json.loads(run("hold list LOG events --series -o json").out) == []
+    for extent in ("--key rare", "--prefix z --future"):
+        assert "warning" not in run(f"{create} {extent}").err
+    log.rotate(1)
+    assert len(json.loads(run("hold list LOG events --series -o json").out)) == 2 * 6
+
+
+def test_documents_after_a_period_s_end_are_verified_and_counted(log, periods, run):
+    log.client.create_ledger(periods[0], quota_size_bytes=0)
+    log.client.ledger(periods[0]).put("events", "late", {})
+    done = run("period verify LOG -o json")
+    found = [(each["result"], each["late_writes"]) for each in json.loads(done.out)]
+    assert found == [("verified", 1), ("verified", 0), ("verified", 0)]
+    assert f"{periods[0]} was reopened" in done.err
+
+
 def test_a_hold_with_the_longest_reason_is_copied(log, periods, run):
     run(f"hold create LOG events --series --reason {'x' * 986}")
     log.rotate(1)

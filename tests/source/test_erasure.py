@@ -3,10 +3,11 @@
 # ruff: noqa: F811
 
 import itertools
+import re
 
 import pytest
 
-from stele.client import BlockingClient
+from stele.client import BlockingClient, Invalid
 from stele.rules.system import CONTEXTS_TABLE
 from tests.commands import stele
 from tests.node.served import ServedNode
@@ -68,3 +69,20 @@ def test_a_subject_s_claim_is_shared_only_with_other_rows(ledger):
         assert [each.kept_by for each in plan.contexts if each.kept] == kept
         assert len(ledger.erase_subject(plan).kept) == len(kept)
         assert claims(ledger) == ["ada"]
+
+
+def test_a_key_that_one_statement_frees_and_refills_is_named_with_its_versions(ledger, postgres):
+    postgres.sql("INSERT INTO t VALUES (4)")
+    postgres.sql("UPDATE t SET id = id - 1")
+    succeed("source", "postgres", ledger.name, postgres.dsn, "--once")
+    for selected, other in (("2", "'3'"), ("3", "'2'")):
+        with pytest.raises(Invalid, match=other):
+            ledger.plan_erasure(prefix=selected, tables=["t"], reason="asked")
+    with pytest.raises(Invalid) as refused:
+        ledger.erase("t", "2", "all", reason="asked")
+    named = re.findall(r"'(\d)' up to version (\d)", str(refused.value))
+    assert ("3", "0") in named
+    for key, last in named:
+        ledger.erase("t", key, range(int(last) + 1), reason="asked")
+    ledger.erase("t", "2", "all", reason="asked")
+    assert [ledger.get("t", key).data for key in "13"] == [{"id": 1}, {"id": 3}]

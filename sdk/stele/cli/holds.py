@@ -37,6 +37,7 @@ def create_hold(
     prefix: str | None = None,
     release_key: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     release_quorum: int | None = None,
+    future: Flag = False,
     series: OfSeries = False,
     session: Session = SESSION,
 ) -> int:
@@ -55,6 +56,8 @@ def create_hold(
         administrator can release the hold, and so can anybody with a stolen administrator's token.
     release_quorum
         How many of them must sign; by default all.
+    future
+        Accept a key or prefix that has no contents yet. Without this flag, it is refused as misspelt.
     """
     terms: dict[str, Any] = {
         "reason": reason,
@@ -65,10 +68,10 @@ def create_hold(
     }
     with session.open() as client:
         if series:
-            return series_holds.create(client, ledger, table, terms, session.printer())
+            return series_holds.create(client, ledger, table, terms, session.printer(), future=future)
         with hinting_at_series(client, ledger):
             hold = client.ledger(ledger).place_hold(
-                table, **terms, warn=lambda text: complain(f"warning: {text}")
+                table, **terms, future=future, warn=lambda text: complain(f"warning: {text}")
             )
     session.printer().item(hold)
     return Exit.OK

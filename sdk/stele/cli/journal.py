@@ -8,7 +8,7 @@ from typing import Annotated, Any
 
 from cyclopts import App, Parameter
 
-from stele.cli.connection import CONNECTION, SESSION, Connection, File, Session
+from stele.cli.connection import CONNECTION, SESSION, Connection, File, Flag, Session
 from stele.cli.encryption import RecipientTexts
 from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.output import item_of
@@ -160,6 +160,7 @@ def export(
     from_seq: Annotated[int, Parameter(name="--from")] = 0,
     to_seq: Annotated[int | None, Parameter(name="--to")] = None,
     recipient: RecipientTexts = (),
+    without_contents: Flag = False,
     connection: Connection = CONNECTION,
 ) -> None:
     """Export the journal as NDJSON, which `stele verify --file` checks offline.
@@ -178,17 +179,26 @@ def export(
         The first block.
     to_seq
         The end, exclusive; by default all present blocks.
+    without_contents
+        Accept that the export lacks contents, such as those that the role auditor may not read. Such an
+        export cannot be imported. Erased contents need no flag.
     """
     if recipient and (file or "-") == "-" and sys.stdout.isatty():
         raise UsageError("an encrypted export is binary: give -o FILE, or redirect standard output")
     with connection.open() as client:
         withheld = export_journal(
-            client.ledger(ledger), file or "-", from_seq, to_seq, observer=TERMINAL, recipients=recipient
+            client.ledger(ledger),
+            file or "-",
+            from_seq,
+            to_seq,
+            observer=TERMINAL,
+            recipients=recipient,
+            without_contents=without_contents,
         )
-    if withheld:
+    if withheld and not without_contents:
         complain(
-            f"warning: contents are missing from {plural(withheld, 'revision')}, so the export cannot be "
-            "imported: they were erased after its last block, or this principal may not read them"
+            f"the contents of {plural(withheld, 'revision')} were erased after the export's last block. To "
+            "import a ledger up to that block, export all of it, and give the end to stele import"
         )
 
 

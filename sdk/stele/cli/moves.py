@@ -30,6 +30,7 @@ def move(
     target_certificate_file: Path | None = None,
     switch: str | None = None,
     keep_source: Flag = False,
+    open_target: Flag = False,
     round_s_max: float = ROUND_S_MAX,
     abort: Flag = False,
     session: Session = SESSION,
@@ -56,6 +57,8 @@ def move(
     keep_source
         Accept that retention, holds or approval rules keep the source from being deleted. For a retention
         alone, the command otherwise asks on a terminal, and warns without one.
+    open_target
+        Accept a target without access control, although the source has it.
     round_s_max
         Stop the writes after a round of copying that took at most so many seconds.
     abort
@@ -91,6 +94,7 @@ def move(
             ledger,
             switch=lambda: _run(switch) if switch else None,
             keep_source=keep_source,
+            open_target=open_target,
             round_s_max=round_s_max,
             observer=TERMINAL,
             consent=_ask if sys.stdin is not None and sys.stdin.isatty() else None,

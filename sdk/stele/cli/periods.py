@@ -19,6 +19,7 @@ from stele.cli.verification import policy_of, verify_export_file
 from stele.client import BlockingClient, Forbidden, NotFound, TrustPolicy, VerificationFailed
 from stele.client.times import time_text
 from stele.encryption import Identities
+from stele.format.wording import plural
 from stele.period.deletion import Archive, deletable_at, obstacle_of
 from stele.period.listing import SeriesList, Step
 from stele.period.names import Unit, check_series_name, list_name
@@ -192,7 +193,8 @@ def verify_series(
     where each period ends. The command verifies the list, and then each period against the list.
 
     The policy or key is that of the list. Exit code 6: a period is missing, shortened, replaced or altered,
-    or was deleted too early.
+    or was deleted too early. Documents that were appended after a period's end alter nothing before it, so
+    they are verified and counted.
 
     Parameters
     ----------
@@ -233,7 +235,12 @@ def verify_series(
             warn_of_differences(client, proved, TERMINAL)
     session.printer().items([finding._asdict() for finding in findings], Finding._fields[:3])
     for finding in findings:
-        if finding.late_writes or finding.result == "not checked":
+        if finding.late_writes:
+            complain(
+                f"warning: {finding.period} was reopened, and has {plural(finding.late_writes, 'document')} "
+                "after its end. They are verified too, but exports and receipts from its end lack them"
+            )
+        if finding.result == "not checked":
             complain(f"warning: {finding.period}: {finding.result}, {finding.detail}")
     if failures := [*proved.faults, *_failures(findings)]:
         raise VerificationFailed("; ".join(failures))

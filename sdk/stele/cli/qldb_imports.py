@@ -35,7 +35,7 @@ def import_qldb(
     Documents keep their ids, versions, times and blocks. Every hash is recomputed, and compared with the
     digests that you kept. The import ends at the first mismatch, with file, block and member in the message
     (exit code 6). Repeat an interrupted import to resume it. Blocks that the ledger has already are compared
-    with the export (exit code 4 if they differ).
+    with the export (exit code 4 if they differ). With a policy or key, the command then proves the import.
 
     Parameters
     ----------

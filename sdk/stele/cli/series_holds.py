@@ -8,14 +8,18 @@ from typing import Any
 from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.output import Printer, item_of
 from stele.cli.series import Periods
-from stele.client import BlockingClient, BlockingLedger, Conflict, Forbidden, Hold, NotFound
+from stele.client import BlockingClient, BlockingLedger, Conflict, Forbidden, Hold, Ledger, NotFound
+from stele.client.bridge import blocking
+from stele.client.tables.hold_extents import Kind, covers_nothing
 from stele.format.names import table_name
 from stele.period.holds import copy_mark, holds_in, list_reason, missing_holds, series_holds, table_ids
 from stele.period.listing import SeriesList
 from stele.period.names import RECORDS_TABLE, list_name, periods_among
 
 
-def create(client: BlockingClient, name: str, table: str, terms: dict[str, Any], printer: Printer) -> Exit:
+def create(
+    client: BlockingClient, name: str, table: str, terms: dict[str, Any], printer: Printer, *, future: bool
+) -> Exit:
     """Place a legal hold on `table` in every daily, monthly or yearly ledger of the series `name`.
 
     `terms` go to `place_hold`. If an equal hold exists, it is only copied to the ledgers that lack it.
@@ -32,7 +36,11 @@ def create(client: BlockingClient, name: str, table: str, terms: dict[str, Any],
     )
     try:
         series_holds(client, name)  # The copies need this reading, so it must not fail after the write.
-        hold = next(equal, None) or listed.place_hold(RECORDS_TABLE, **terms, warn=lambda _: None)
+        if (hold := next(equal, None)) is None:
+            for kind in ("key", "prefix"):
+                if terms[kind] is not None and not future:
+                    _check_covers(ledgers, table, kind, terms[kind])
+            hold = listed.place_hold(RECORDS_TABLE, **terms, future=True, warn=lambda _: None)
     except Forbidden as error:
         advice = f"stele grant add {client.whoami().principal} admin --ledger {listed.name}"
         raise Forbidden(
@@ -46,6 +54,13 @@ def create(client: BlockingClient, name: str, table: str, terms: dict[str, Any],
             complain(f"hold {hold.id} was placed in {', '.join(placed)}: repeat the command to complete it")
     printer.item(hold)
     return code
+
+
+def _check_covers(ledgers: Sequence[BlockingLedger], table: str, kind: Kind, given: str) -> None:
+    """Raise Invalid unless some period has contents under the key or prefix."""
+    tables = ((ledger, each) for ledger in ledgers for each in table_ids(ledger) if table_name(each) == table)
+    if all(blocking(Ledger._hold_gap)(ledger, each, kind, given) for ledger, each in tables):
+        raise covers_nothing(f"no period has contents with the {kind} {given!r} in table {table!r}")
 
 
 def _copy(client: BlockingClient, name: str, hold: Hold, on_held: Callable[[str], None]) -> Exit:

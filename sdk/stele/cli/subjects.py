@@ -22,7 +22,15 @@ from stele.cli.series import OfSeries, Periods, hinting_at_series
 from stele.cli.series_erasures import erase_in_periods
 from stele.cli.signing_keys import AUTHOR, Author
 from stele.cli.verification import policy_of
-from stele.client import BlockingLedger, Conflict, ErasurePlan, Invalid, PlanApproval, PlannedDocument
+from stele.client import (
+    BlockingLedger,
+    Conflict,
+    ErasureIncomplete,
+    ErasurePlan,
+    Invalid,
+    PlanApproval,
+    PlannedDocument,
+)
 from stele.client.erasure.lost_holds import LostHold
 from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import to_approve
@@ -259,6 +267,9 @@ def _carry_out(
             result = ledger.erase_subject(
                 plan, approvals=approvals, extend=earlier, wait_s=None, observer=TERMINAL
             )
+        except ErasureIncomplete as error:
+            result = error.result
+            complain(f"contents that the preview lacked stay in {plural(len(result.missed), 'document')}")
         except Conflict as error:
             if error.problem is None and error.__cause__ is None and earlier is not None:
                 error.args = (f"{error}. Keep {files.result} under another name, and repeat this command",)

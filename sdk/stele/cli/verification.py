@@ -16,6 +16,8 @@ from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.offline.checks import Demands, check_ledger, verify_receipt_file
 from stele.cli.progress import TERMINAL
 from stele.cli.root_counts import root_counts_item
+from stele.client import Ledger
+from stele.client.bridge import blocking
 from stele.client.times import is_future
 from stele.client.trust.policy import parse_key
 from stele.encryption import Identities
@@ -44,6 +46,7 @@ def verify(
     signer: Annotated[tuple[str, ...], Parameter(negative="")] = (),
     signers_required: int | None = None,
     csv: str | None = None,
+    without_contents: Flag = False,
     identity: IdentityFiles = (),
     session: Session = SESSION,
 ) -> None:
@@ -84,6 +87,9 @@ def verify(
         How many of them must have signed; by default all.
     csv
         Save the verified rows of a query's receipt in this file, as CSV.
+    without_contents
+        Accept a journal that lacks contents without a proved erasure, such as an auditor's export. In a
+        cluster, contents that your roles do not let you read need no flag.
     """
     demands = Demands(
         ledger=ledger,
@@ -111,6 +117,8 @@ def verify(
         raise UsageError("--signer is for receipts; in a journal, all signatures and rules are checked")
     if attachment is not None and not is_receipt:
         raise UsageError("--attachment is for attachment receipts")
+    if without_contents and is_receipt:
+        raise UsageError("--without-contents is for ledgers and exports")
     if csv is not None and (not is_receipt or is_list_file(str(what))):
         raise UsageError("--csv is for the receipt of a query")
     if timestamp_ca_file is not None and not is_receipt:
@@ -144,19 +152,25 @@ def verify(
             file, policy, key_option="--key", identity=identity, on_block=on_block
         ).report
         check_ledger(report.name, ledger, policy)
+        expects_contents = True
     else:
         with session.open(first_use=True) as client:
             session.trusted_key(client, str(what))
-            report = verify_journal(
-                client.ledger(str(what)), observer=TERMINAL, cores=usable_cores(), on_block=on_block
-            )
+            journal = client.ledger(str(what))
+            report = verify_journal(journal, observer=TERMINAL, cores=usable_cores(), on_block=on_block)
+            expects_contents = bool(report.withheld) and blocking(Ledger._is_reader)(journal)
     coverage = {} if comparison is None else comparison.finish(report, complain)
     warn_of_future_blocks(report.last_at)
     for seq, at in report.corrections:
         complain(f"warning: block {seq} set the time back to {at}, which changes answers as of later times")
     warn_of_early_erasures(report.early_erasures)
     warn_of_unkept_contexts(report.unkept_contexts)
-    warn_of_withheld(_unseen(report))
+    if _unseen(report) and expects_contents and not without_contents:
+        raise InputError(
+            f"the contents of {plural(_unseen(report), 'revision')} are missing without a proved erasure, so "
+            "they cannot be checked. Verify the ledger, or a whole export of it, with the role reader and "
+            "after any import of it is finished. To verify only their hashes, add --without-contents"
+        )
     session.printer().item(_report_item(report) | coverage)
 
 

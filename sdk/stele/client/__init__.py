@@ -13,7 +13,13 @@ from stele.client.bulk.lines import Acknowledgement, BulkLine
 from stele.client.bulk.load import BulkReport, LinesRefused, Refusal
 from stele.client.client import Client
 from stele.client.documents.open_transaction import Transaction
-from stele.client.erasure.plans import ErasurePlan, PlanApproval, PlannedDocument, SubjectErasure
+from stele.client.erasure.plans import (
+    ErasureIncomplete,
+    ErasurePlan,
+    PlanApproval,
+    PlannedDocument,
+    SubjectErasure,
+)
 from stele.client.erasure.search import ErasureEffects
 from stele.client.errors import (
     AlreadyCommitted,
@@ -146,6 +152,7 @@ __all__ = [
     "PlannedDocument",
     "PlanApproval",
     "SubjectErasure",
+    "ErasureIncomplete",
     "LedgerInfo",
     "TableInfo",
     "IndexInfo",

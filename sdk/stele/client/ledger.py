@@ -218,6 +218,8 @@ class Ledger:
     _next_run = delegate(Transactions.next_run)
     _request_index = delegate(Tables.request_index)
     _bulk_target = delegate(Transactions.bulk_target)
+    _hold_gap = delegate(Retentions.hold_gap)
+    _is_reader = delegate(Journal.is_reader)
     _inventory = delegate(Inventories.inventory)
     _first_erasure_seq = delegate(Inventories.first_erasure_seq)
     _whoami = delegate(LedgerSession.whoami)
@@ -258,7 +260,7 @@ class Ledger:
             Changes(session),
             Policies(session),
             inventories := Inventories(session, queries),
-            erasures := Erasures(session, receipts, retention),
+            erasures := Erasures(session, receipts, retention, inventories, journal),
             holds := LostHolds(session, inventories, retention),
             lists := ErasureLists(session, receipts, inventories, holds),
             search := ErasureSearch(session, tables, retention, approvals, documents, files, inventories),

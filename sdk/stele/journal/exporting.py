@@ -20,7 +20,8 @@ from typing import TypeVar
 import msgspec
 from msgspec import UNSET, Raw, UnsetType
 
-from stele.client import BlockingLedger, ServerFailed, Unavailable
+from stele.client import BlockingLedger, Conflict, Forbidden, Ledger, ServerFailed, Unavailable
+from stele.client.bridge import blocking
 from stele.client.journal.export import ExportHead
 from stele.common.drafts import draft_folder
 from stele.common.errors import InputError
@@ -54,10 +55,14 @@ def export_journal(
     *,
     observer: Observer = LOGGING,
     recipients: Iterable[str] = (),
+    without_contents: bool = False,
 ) -> int:
     """Export as `stele export` does, proved if the client has a trust policy.
 
     `recipients` are public keys to encrypt for. Returns the number of revisions that lack their contents.
+    Those are the ones erased from `to_seq` on. Other missing contents raise Forbidden, or Conflict for a
+    reader, unless `without_contents` accepts them.
+
     Raises InputError if `file` is an export that the new one does not contain, Unavailable if concurrent
     erasures made the file unfit for import, and VerificationFailed.
     """
@@ -80,7 +85,22 @@ def export_journal(
             )
         if withheld:
             former.check_contents()
+        if withheld and not without_contents:
+            _check_only_erased(journal, withheld, is_to_end=to_seq is None)
     return withheld
+
+
+def _check_only_erased(journal: BlockingLedger, withheld: int, *, is_to_end: bool) -> None:
+    """Raise unless erasures after the export's end can explain its missing contents."""
+    fact = f"the export lacks the contents of {plural(withheld, 'revision')}"
+    otherwise = "To export only their hashes, add --without-contents"
+    if not blocking(Ledger._is_reader)(journal):
+        raise Forbidden(f"{fact}: ask for the role reader on all of ledger {journal.name!r}. {otherwise}")
+    if is_to_end:
+        raise Conflict(
+            f"{fact}, which no erasure explains: finish the ledger's import if it has one, or else run "
+            f"steled fsck on the nodes. {otherwise}"
+        )
 
 
 @contextmanager

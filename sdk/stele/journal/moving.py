@@ -69,6 +69,7 @@ def move_ledger(
     *,
     switch: Callable[[], None] = lambda: None,
     keep_source: bool = False,
+    open_target: bool = False,
     round_s_max: float = ROUND_S_MAX,
     observer: Observer = LOGGING,
     consent: Callable[[str], bool] | None = None,
@@ -78,7 +79,8 @@ def move_ledger(
     `switch` redirects the clients once the target is live; a repeated move may call it again. `keep_source`
     accepts that retention, holds or approval rules keep the source from being deleted. Without it, holds and
     approval rules refuse the move. For a retention, `consent` gets a description and decides; the default is
-    to warn and move. Raises UsageError, Conflict, Forbidden, Unavailable, VerificationFailed.
+    to warn and move. `open_target` accepts a target without access control, although the source has it.
+    Raises UsageError, Conflict, Forbidden, Unavailable, VerificationFailed.
     """
     if name in OWN_LEDGERS:
         raise UsageError(f"ledger {name!r} belongs to its cluster, and cannot move")
@@ -87,6 +89,8 @@ def move_ledger(
     mover, paused_s = _Mover(source, target, name, observer), None
     state = mover.check()
     if state == "live":
+        if not open_target:
+            mover.check_access_control()
         if not keep_source:
             mover.check_deletable(consent)
         mover.prepare(round_s_max)
@@ -158,6 +162,14 @@ class _Mover:
         if state == "live":  # Changes nothing, but needs the permission and the version that a pause needs.
             self.original.set_move("live", self.destination)
         return state
+
+    def check_access_control(self) -> None:
+        """Raise Conflict if the move would open a protected ledger to everybody."""
+        if self._source.whoami().access_control and not self._target.whoami().access_control:
+            raise Conflict(
+                "the target has no access control, unlike the source, so everybody who reaches it could read "
+                "and change the ledger: turn on access_control there, or accept that with --open-target"
+            )
 
     def check_deletable(self, consent: Callable[[str], bool] | None) -> None:
         """Raise Conflict if a table's rule would prevent deleting the original ledger after the move.
@@ -285,10 +297,7 @@ class _Mover:
 
     def _warn_of_grants(self) -> None:
         """Warn that grants are not copied: a name may belong to another principal in the target."""
-        if not self._source.whoami().access_control:
-            return
-        if not self._target.whoami().access_control:
-            self._observer.warn("warning: the target has no access control, unlike the source")
+        if not (self._source.whoami().access_control and self._target.whoami().access_control):
             return
         try:
             grants, present = self._source.grants(), self._target.grants()

@@ -44,7 +44,7 @@ class SeriesHold:
     def place(self, period: BlockingLedger, table: str, warn: Callable[[str], None] = lambda _: None) -> Hold:
         """Copy this hold to `table` in the ledger `period`.
 
-        By default warnings are discarded: in most ledgers of a series, a hold matches no document.
+        In most ledgers of a series, a hold matches no document.
         """
         return period.place_hold(
             table,
@@ -53,6 +53,7 @@ class SeriesHold:
             prefix=self.hold.prefix,
             release_keys=self.hold.release_keys,
             release_quorum=self.hold.release_quorum,
+            future=True,
             warn=warn,
         )
 

@@ -17,7 +17,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 
 import msgspec
 
-from stele.client import Conflict, NotFound
+from stele.client import Conflict, NotFound, VerificationFailed
 from stele.client.blocking import BlockingClient, BlockingLedger
 from stele.client.encoding import texts_of
 from stele.common.copies import warning_of_copies
@@ -89,12 +89,19 @@ class QldbExport:
     def import_into(self, client: BlockingClient, ledger: str | None = None) -> QldbResult:
         """Verify the export's hashes and import it into a ledger. Raises Conflict.
 
-        A second call, by a client with a trust policy, proves that the ledger matches the export.
+        With a trust policy, it then reads the export again, and proves that the ledger matches it.
         """
         name = ledger or self._listing.ledger
         if name is None:
             raise UsageError("no manifest names the ledger: give --ledger")
-        return self._run(client.ledger(name))
+        target = client.ledger(name)
+        first = self._run(target)
+        if first.imported is None or first.imported.proved or not target.verifies:
+            return first
+        second = self._run(target)
+        if second.imported is None or not second.imported.proved:
+            raise VerificationFailed(f"the server has finished the import of {name!r}, and then denies it")
+        return msgspec.structs.replace(second, notes=list(dict.fromkeys(first.notes + second.notes)))
 
     def _run(self, ledger: BlockingLedger | None) -> QldbResult:
         listing = self._listing
@@ -231,11 +238,18 @@ def _import(
     proved, change = False, None
     # A node can avoid the comparison by claiming to lack blocks.
     is_compared = known.finished and known.next == last + 1
-    if ledger.verifies and is_compared and held is not None and not (held.erased or held.redacted):
-        change = held.deviation(journal.definitions)
+    if ledger.verifies and is_compared and held is not None:
+        if lacking := held.erased + held.redacted:
+            change = (
+                f"the contents of {plural(lacking, 'revision')} are erased or redacted in it, and cannot be "
+                "compared. To compare the rest without a proof, leave out the policy or key"
+            )
+        else:
+            change = held.deviation(journal.definitions)
         proved = change is None
-    for table, key in journal.erased_documents():
-        _erase_stand_in(ledger, table, key)
+    if is_compared or not ledger.verifies:  # The proof needs the placeholders.
+        for table, key in journal.erased_documents():
+            _erase_stand_in(ledger, table, key)
     if change is not None:
         raise Conflict(f"the import is not proved: the ledger has all blocks of the export, but {change}")
     info = ledger.info()

@@ -213,6 +213,17 @@ class SubjectErasure:
     def missed(self) -> list[Kept]:
         """The versions not erased because they were written, or became erasable, after planning.
 
-        To erase them, make a new plan with `resume`.
+        If there are any, `erase_subject` raises ErasureIncomplete, which has this result.
         """
         return [each for each in self.kept if each.by == "later"]
+
+
+class ErasureIncomplete(Conflict):
+    """`erase_subject` has carried out its plan, but the subject has contents that the plan lacked.
+
+    `result` has the erasures and their proof, and `result.missed` the versions that stay. Make a new plan
+    with `resume`, and pass `result.proof` as `extend` when you carry it out.
+    """
+
+    code = "erasure-incomplete"
+    result: SubjectErasure

@@ -23,6 +23,7 @@ from stele.client.erasure.lost_holds import LostHolds
 from stele.client.erasure.plans import (
     REASON_LENGTH_MAX,
     ApprovedPart,
+    ErasureIncomplete,
     ErasurePlan,
     LastBlock,
     Place,
@@ -341,9 +342,9 @@ class Subjects:
     ) -> SubjectErasure:
         """Erase exactly what a plan shows, permanently, and prove it. Repeat the call after any error.
 
-        It then searches again. In the result, `missed` has the versions written since the plan was made, and
-        `kept` those that rules protect. `proof` is an erasure list, which includes the earlier list `extend`.
-        Waits up to `wait_s` until every node has removed the contents from its disk.
+        In the result, `kept` has the versions that rules protect. `proof` is an erasure list, which includes
+        the earlier list `extend`. Waits up to `wait_s` until every node has removed the contents from its
+        disk. It also searches again, and raises ErasureIncomplete if it finds versions that the plan lacked.
 
         Raises Forbidden, Conflict and Invalid before it erases anything, and VerificationFailed if the policy
         rejects the cluster. Later it can raise Unavailable and VerificationFailed.
@@ -389,13 +390,17 @@ class Subjects:
             erasures, written | {each.seq for each in gone}, _remaining_versions(documents)
         )
         _check_accounted(plan, result)
-        if result.missed:
-            observer.warn(
-                f"contents that the preview lacked stay in {counted(len(result.missed), 'document')}"
-            )
         if wait_s is not None:
             await self.wait_until_cleared(result, wait_s=wait_s)
-        return dataclasses.replace(result, warnings=plan.warnings)
+        result = dataclasses.replace(result, warnings=plan.warnings)
+        if result.missed:
+            incomplete = ErasureIncomplete(
+                f"contents that the preview lacked stay in {counted(len(result.missed), 'document')}: plan "
+                "again with `resume`, and carry out that plan with `extend=error.result.proof`"
+            )
+            incomplete.result = result
+            raise incomplete
+        return result
 
     async def _erase_all(
         self,

@@ -10,6 +10,7 @@ from typing import Literal
 import msgspec
 
 from stele.client.encoding import encode_json
+from stele.client.erasure.inventory import Inventories
 from stele.client.errors import (
     Conflict,
     Forbidden,
@@ -21,6 +22,7 @@ from stele.client.errors import (
     Unavailable,
     VerificationFailed,
 )
+from stele.client.journal.blocks import Journal
 from stele.client.models import Key, key_text
 from stele.client.proofs.reads import ProvedReads, Question
 from stele.client.proofs.receipts import Receipts
@@ -40,8 +42,16 @@ _Versions = list[int] | Literal["all"]
 class Erasures:
     """Erasing contents, and monitoring erasures."""
 
-    def __init__(self, session: LedgerSession, receipts: Receipts, retention: Retentions) -> None:
+    def __init__(
+        self,
+        session: LedgerSession,
+        receipts: Receipts,
+        retention: Retentions,
+        inventories: Inventories,
+        journal: Journal,
+    ) -> None:
         self._session, self._receipts, self._retention = session, receipts, retention
+        self._inventories, self._journal = inventories, journal
 
     async def erase(
         self,
@@ -160,12 +170,14 @@ class Erasures:
         """Raise VerificationFailed if the document's history still has content for a version in `wanted`.
 
         `table` is a name or an id. If `wanted` is "all", the versions in the journal's first `size` blocks
-        must be erased, and later versions cause a warning. A caller who may not read the history gets a
-        warning too, unless the proved erasure already names all wanted versions (`is_covered`).
+        must be erased, and later versions cause a warning. If the history cannot be read, blocks prove the
+        same, unless the proved erasure already names all wanted versions (`is_covered`).
         """
         name = table_name(table)
         if table not in (name, before.table):
-            warn("for a replaced table, it is not proved that all of these versions are erased")
+            if wanted == "all":
+                warn("for a replaced table, it is not proved that the document has no further versions")
+            await self._check_by_blocks(table, key, wanted, size, None)
             return
         own, trust = self._session, copy(self._session.trust)
         if trust is not None:
@@ -180,14 +192,12 @@ class Erasures:
                 if each.data is None or (wanted != "all" and each.version not in wanted):
                     continue
                 if wanted != "all" or each.seq < size:
-                    raise VerificationFailed(
-                        f"the server has not erased version {each.version}. A repeated idempotency key "
-                        "returns the earlier erasure; a new key also erases the versions written since"
-                    )
+                    raise _not_erased(each.version)
                 later = each.version
-        except (Forbidden, LedgerReadOnly) as error:
+        except (Forbidden, LedgerReadOnly):
             if not is_covered:
-                warn(f"without the history, it is not proved that all of these versions are erased: {error}")
+                newest = await self._retention.proved_table(name, key)
+                later = await self._check_by_blocks(before.table or table, key, wanted, size, newest)
         present = (await self._retention.proved_table(name, key)).table
         if present != before.table:
             raise VerificationFailed(
@@ -195,6 +205,43 @@ class Erasures:
             )
         if later is not None:
             warn(f"version {later} and later ones are newer than the erasure, and are not erased")
+
+    async def _check_by_blocks(
+        self, table: str, key: str, wanted: _Versions, size: int, newest: Proven | None
+    ) -> int | None:
+        """Prove without reading contents that each wanted version is erased, or is a delete.
+
+        The inventory only says which block to prove. `newest` proves how many versions there are. For "all",
+        returns the first version with content after the first `size` blocks. Raises VerificationFailed.
+        """
+        read_seq = None if newest is None else newest.checkpoint.size - 1
+        stored = {each.version: each for each in await self._inventories.stored(table, key, read_seq)}
+        last = (
+            max(stored, default=0) if newest is None or newest.revision is None else newest.revision.version
+        )
+        later: int | None = None
+        erased: list[tuple[int, str, str, list[int]]] = []
+        for version in range(last + 1) if wanted == "all" else wanted:
+            if (each := stored.get(version)) is None:
+                raise _not_erased(version)
+            if each.erased is not None:
+                erased.append((each.erased, table, key, [version]))
+                continue
+            if not (each.is_delete or (wanted == "all" and each.seq >= size)):
+                raise _not_erased(version)
+            claim = {
+                "table": table,
+                "key": key,
+                "version": version,
+                "op": "delete" if each.is_delete else "put",
+            }
+            revisions = (await self._receipts.proved_block(each.seq))["revisions"]
+            if not any(claim.items() <= revision["leaf"].items() for revision in revisions):
+                raise VerificationFailed(f"block {each.seq} lacks version {version} as the server shows it")
+            if later is None and not each.is_delete:
+                later = version
+        await self._journal.prove_erasures(erased)
+        return later
 
     async def erasure(self, seq: int, *, verify: bool | None = None) -> Erasure:
         """The erasure in block `seq`, and its progress on each replica.
@@ -221,6 +268,13 @@ class Erasures:
         if not stated or msgspec.convert(msgspec.to_builtins(found) | proved, Erasure) != found:
             raise VerificationFailed(f"block {seq} is not the erasure that the server shows")
         return block["info"].get("idempotency_key")
+
+
+def _not_erased(version: int) -> VerificationFailed:
+    return VerificationFailed(
+        f"the server has not erased version {version}. A repeated idempotency key returns the earlier "
+        "erasure; a new key also erases the versions written since"
+    )
 
 
 def _is_requested(made: Erasure, table: str, key: str, versions: _Versions, reason: str) -> bool:

@@ -66,6 +66,10 @@ class Journal:
         """
         return await self._session.get("/acts", ActPage, wanted.acts_query())
 
+    async def is_reader(self) -> bool:
+        """Whether the principal's roles include the contents of all tables, as the server says."""
+        return may_read(await self._session.whoami(), self._session.name, None)
+
     async def check_withheld(self, places: WithheldPlaces, size: int) -> list[LateErasure]:
         """Check that contents that the server omitted from the first `size` blocks were really erased.
 
@@ -399,7 +403,7 @@ class Journal:
         await guard.admit(note, checkpoint, floor)
 
 
-def may_read(who: Whoami, ledger: str, table: str) -> bool:
+def may_read(who: Whoami, ledger: str, table: str | None) -> bool:
     """Whether the principal's roles include the contents of a table (node/access/roles.py)."""
     roles = ("admin",) if ledger == "$access" else ("admin", "reader")
     return ledger == "$system" or has_role(who, roles, ledger, table)

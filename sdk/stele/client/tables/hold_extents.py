@@ -1,10 +1,10 @@
-"""Resolve user input to the document key or prefix of a legal hold; warn if no document matches."""
+"""Resolve user input to the document key or prefix of a legal hold, and find what it covers."""
 
 from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from stele.client.errors import Conflict, Forbidden, Invalid, NotFound, ServerFailed
+from stele.client.errors import Conflict, Forbidden, Invalid, NotFound
 from stele.client.models import key_text
 from stele.client.session import LedgerSession, name_and_id
 from stele.client.tables.key_values import key_of_values, meant_keys, primary_key
@@ -20,16 +20,28 @@ _NOUNS: dict[Kind, str] = {"key": "the key", "prefix": "the key prefix"}
 
 
 class Extent(NamedTuple):
-    """The document key or key prefix that a legal hold covers, and warnings to show once it is placed."""
+    """The document key or key prefix that a legal hold covers, and warnings to show once it is placed.
+
+    `gap` says why the hold would keep none of the present contents.
+    """
 
     text: str
     warnings: list[str]
+    gap: str | None = None
+
+
+def covers_nothing(gap: str) -> Invalid:
+    """The error for a hold that may be misspelt, or may be meant for later writes."""
+    return Invalid(
+        f"no hold was placed, because {gap}: check the spelling. To keep contents that will be written "
+        "later, add --future, or `future=True` in Python"
+    )
 
 
 async def extent_of(session: LedgerSession, table: str, kind: Kind, given: object) -> Extent:
     """Convert a given key, prefix or primary key value to the document key or prefix for a legal hold.
 
-    Reads only what the caller may read. Raises Invalid and Unavailable.
+    Reads only what the caller may read. Raises Invalid, ServerFailed and Unavailable.
     """
     given = key_text(given)
     if not isinstance(given, str):
@@ -41,7 +53,7 @@ async def extent_of(session: LedgerSession, table: str, kind: Kind, given: objec
     try:
         meant = meant_keys(await primary_key(session, table), given, is_prefix=kind == "prefix")
         return await _chosen(session, table, kind, given, meant)
-    except (Forbidden, NotFound, Conflict, ServerFailed) as error:
+    except (Forbidden, NotFound, Conflict) as error:
         # The request for the hold has the better answer, and may succeed all the same.
         return Extent(given, [f"could not find out whether the hold covers a document: {error}"])
 
@@ -67,19 +79,18 @@ async def _chosen(session: LedgerSession, table: str, kind: Kind, given: str, me
     for other in used:
         if other != chosen and not (kind == "prefix" and other.startswith(chosen)):
             warnings.append(f"the hold does not cover {noun} {other!r}, which {given!r} can also mean")
-    found = stored[chosen]
+    found, gap = stored[chosen], None
     if not found.revisions:
-        fact = f"table {table!r} has none with {noun} {chosen!r}"
-        warnings.append(f"the hold covers no document: {fact}. It only keeps later ones")
+        gap = f"table {table!r} has no document with {noun} {chosen!r}"
     elif found.next is None and all(each.is_delete or each.erased is not None for each in found.revisions):
-        warnings.append(f"the hold covers no contents: all with {noun} {chosen!r} are erased already")
+        gap = f"all contents of table {table!r} with {noun} {chosen!r} are erased"
     elif kind == "key" and await _is_deleted(session, table, chosen, found):
         # Only logged, because a hold on a deleted document's history is a correct call.
         log_warning(
             f"document {chosen!r} of table {table!r} is deleted, so a hold keeps only its history: if the "
             "row has got another primary key, hold that key too"
         )
-    return Extent(chosen, warnings)
+    return Extent(chosen, warnings, gap)
 
 
 async def _is_deleted(session: LedgerSession, table: str, key: str, first: StoredRevisions) -> bool:

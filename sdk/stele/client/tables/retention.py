@@ -14,7 +14,7 @@ from stele.client.errors import NotFound, Unavailable, VerificationFailed
 from stele.client.models import Key, key_text
 from stele.client.proofs.reads import ProvedReads
 from stele.client.session import LedgerSession, name_and_id
-from stele.client.tables.hold_extents import Kind, extent_of
+from stele.client.tables.hold_extents import Kind, covers_nothing, extent_of
 from stele.client.transport.http import Request
 from stele.common.observer import Warn, log_warning
 from stele.format.hold import Hold as RecordedHold
@@ -112,6 +112,7 @@ class Retentions:
         prefix: str | None = None,
         release_keys: Sequence[str] = (),
         release_quorum: int = 0,
+        future: bool = False,
         warn: Warn = log_warning,
     ) -> Hold:
         """Place a hold, which prevents erasure, on a document, a key prefix, or a whole table.
@@ -122,7 +123,10 @@ class Retentions:
 
         In a table with a primary key, `key` may be its value, or a tuple of its values, and `prefix` their
         beginning. A string that already matches stored document keys is used unchanged. `warn` is called if
-        the string is converted to a different key, or if the hold covers no document.
+        the string is converted to a different key.
+
+        A key or prefix without any contents may be misspelt, and raises Invalid. `future` accepts it, for
+        contents that will be written later. A hold on a whole table does not need `future`.
 
         With a policy, the hold is proved, because a compromised leader could name other keys. Raises
         VerificationFailed, Conflict, Invalid, NotFound.
@@ -133,6 +137,9 @@ class Retentions:
             for kind, given in named.items()
             if given is not None
         }
+        for extent in extents.values():
+            if extent.gap and not future:
+                raise covers_nothing(extent.gap)
         body = {kind: each.text for kind, each in extents.items()}
         signers = {"release_keys": texts_of(release_keys), "release_quorum": release_quorum}
         name, query = name_and_id(table)
@@ -165,6 +172,10 @@ class Retentions:
             for each in extent.warnings:
                 warn(each)
         return hold
+
+    async def hold_gap(self, table: str, kind: Kind, given: str) -> str | None:
+        """Why a hold on a key or prefix would keep no present contents; None if it would keep some."""
+        return (await extent_of(self._session, table, kind, given)).gap
 
     async def hold(self, table: str, id: int) -> Hold:
         """One hold on a table, or on a dropped one that had its name.
