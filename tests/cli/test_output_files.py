@@ -21,6 +21,8 @@ COMMANDS = [
     "attachment receipt {} t k query -o",
     "attachment get {} t k query -o - --receipt",
     "checkpoint cosign {} --policy trust.policy -o",
+    "hold sign {} t HOLD --key-file ada.pem --name ada --yes -o",
+    "erasure subject {} --table t --prefix k --reason asked --preview --plan-file",
     "cluster check --save",
 ]
 OF_ANY_CONTENT = [
@@ -52,6 +54,8 @@ def run(stele, ledger, policy, tmp_path, monkeypatch):
 
 @pytest.mark.parametrize("command", COMMANDS + OF_ANY_CONTENT)
 def test_an_output_replaces_only_its_own_kind(run, command):
+    if "HOLD" in command:
+        command = command.replace("HOLD", str(run("hold create {} t --reason case -o json").json["id"]))
     for name in ["key.pem", "list.json", "export.gz", *["query"] * (command not in OF_ANY_CONTENT)]:
         before = Path(name).read_bytes()
         refused = run(f"{command} {name}")

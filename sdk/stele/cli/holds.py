@@ -15,7 +15,7 @@ from stele.cli.exits import Exit, UsageError, complain
 from stele.cli.series import OfSeries, hinting_at_series
 from stele.cli.signing_keys import signing_key
 from stele.client import BlockingLedger, Hold
-from stele.common.files import destination
+from stele.common.outputs import output_file
 from stele.format.names import table_name
 from stele.format.wording import plural
 from stele.load.sources import read_exact
@@ -183,7 +183,7 @@ def sign_release(
         note = reached.sign_release(table, shown, key)
     if key.verifier_key() not in shown.release_keys:
         complain(f"warning: the hold does not name this key, {key.verifier_key()}")
-    with destination(file) as out:
+    with output_file(file, "a hold's release") as out:
         out.write(note.encode())
     return Exit.OK
 

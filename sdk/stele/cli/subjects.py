@@ -36,6 +36,7 @@ from stele.client.erasure.plans import PlanOutdated
 from stele.client.erasure.subjects import to_approve
 from stele.common.drafts import one_writer
 from stele.common.files import check_writable, is_special, write_private, write_whole
+from stele.common.outputs import check_output
 from stele.format.deprecation import moved
 from stele.format.wording import plural
 
@@ -247,6 +248,7 @@ def _carry_out(
     output: Output,
 ) -> int:
     if steps.plan_file is not None:
+        check_output(steps.plan_file, "an erasure plan")
         _write(steps.plan_file, plan.encode())
     if steps.preview:
         show_preview(plan, output)
@@ -335,6 +337,7 @@ def approve_plan(
     yes
         Sign without showing and asking.
     """
+    check_output(approval_file, "a plan's approval")
     key, plan = author.needed_key(), _read(plan_file, ErasurePlan.decode)
     documents = to_approve(plan, key)
     count = plural(len(documents), "document")
