@@ -118,10 +118,10 @@ def test_an_auditor_proves_what_it_may_not_read(
     assert "<strong>Verified, without reading contents" in (tmp_path / "report.html").read_text()
     assert "warning: the contents" not in verified.err
     export = tmp_path / "export"
-    refused = stele("export", "cars", "--file", export)
+    refused = stele("export", "cars", "-o", export)
     assert (refused.code, "--without-contents" in refused.err, export.exists()) == (7, True, False)
     assert stele("export", "cars", "--to", verified.json["size"]).code == 7
-    exported = stele("export", "cars", "--file", export, "--without-contents")
+    exported = stele("export", "cars", "-o", export, "--without-contents")
     assert (exported.code, "warning" in exported.err) == (0, False), exported.err
     check = "verify", "--file", export, "--policy", policy
     assert (stele(*check).code, stele(*check, "--without-contents").json["withheld"]) == (1, withheld)

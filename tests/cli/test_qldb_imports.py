@@ -109,19 +109,6 @@ def test_an_import_is_proved_only_by_a_comparison_under_a_policy(
         assert done.json["proved"] == proved
 
 
-def test_an_import_with_erased_contents_fails_only_under_a_policy(
-    stele: Stele, journal: Journal, tmp_path: Path
-) -> None:
-    write_export(tmp_path / "export", journal, [journal.put("T", CAR, {"n": 1})])
-    command, policy = ("import", "qldb", tmp_path / "export"), tmp_path / "policy"
-    assert stele(*command).code == 0
-    assert stele("policy", "make", journal.name, "-o", policy).code == 0
-    assert stele("erasure", "create", journal.name, "T", CAR, "--all", "--reason", "x", "--no-wait").code == 0
-    refused = stele(*command, "--policy", policy)
-    assert (refused.code, "leave out the policy" in refused.err) == (4, True), refused.err
-    assert stele(*command).code == 0
-
-
 def test_a_node_cannot_avoid_the_proof_by_denying_the_import(
     stele: Stele, journal: Journal, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -526,9 +513,11 @@ def test_an_import_goes_on_where_it_was_broken_off(
         ledger.import_qldb(b"", strand=journal.strand, first=0)
         ledger.create_index("Vehicle", "by_VIN", ["VIN"])
     key = stele("ledger", "show", journal.name, "-o", "json").json["verifier_key"]
-    done = stele("import", "qldb", tmp_path, "--verifier-key", key, "-o", "json")
+    done = stele("import", "qldb", tmp_path, "-o", "json")
     assert done.code == 0, done.err
     assert done.json["notes"] == []
+    # No import creates an index before its last block.
+    assert stele("import", "qldb", tmp_path, "--verifier-key", key).code == 4
     assert len([each for each in exported(stele, journal.name) if "qldb" in each["info"]]) == 1 + 8
     assert stele("verify", journal.name).code == 0
 
@@ -947,7 +936,9 @@ def test_the_same_journal_in_another_format_after_an_erasure(
     erased = stele("erasure", "create", journal.name, "Bike", BIKE, "--all", "--reason", "asked")
     assert erased.code == 0, erased.err
     for folder in ("text", "binary"):
-        done = stele("import", "qldb", tmp_path / folder, "--verifier-key", key, "-o", "json")
+        refused = stele("import", "qldb", tmp_path / folder, "--verifier-key", key)
+        assert (refused.code, "leave out the policy" in refused.err) == (4, True), refused.err
+        done = stele("import", "qldb", tmp_path / folder, "-o", "json")
         assert done.code == 0, done.err
         assert done.json["notes"] == ["the ledger has erased the content of 3 imported revisions"]
 

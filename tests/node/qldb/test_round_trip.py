@@ -85,8 +85,10 @@ def copied(ledger, folder, output_format="ION_TEXT"):
     )
     ledger.until_export(ledger.export(f"exports/{name}", OutputFormat=output_format))
     export = QldbExport(f"s3://stele/exports/{name}", [str(kept)], json=output_format == "JSON")
-    with BlockingClient(ledger.node.url) as client:
-        assert export.import_into(client, name).report.digests == 1
+    trust = TrustPolicy.on_first_use() if output_format == "ION_TEXT" else None
+    with BlockingClient(ledger.node.url, trust=trust) as client:
+        first = export.import_into(client, name)
+        assert (first.report.digests, first.imported.proved) == (1, trust is not None)
     with BlockingClient(ledger.node.url, trust=TrustPolicy.on_first_use()) as client:
         repeated = export.import_into(client, name)
         assert repeated.imported.proved, repeated.notes
