@@ -19,6 +19,6 @@ def test_only_the_imported_export_is_proved(tmp_path):
         with BlockingClient(node.url) as client:
             trust = TrustPolicy(client.ledger("$system").info().verifier_key)
         with BlockingClient(node.url, trust=trust) as client:
-            assert [exports[0].import_into(client).imported.proved for _ in range(2)] == [False, True]
+            assert [exports[0].import_into(client).imported.proved for _ in range(2)] == [True, True]
             with pytest.raises(Conflict):
                 exports[1].import_into(client)

@@ -121,6 +121,9 @@ def test_each_check_of_the_specification_has_a_vector():
     assert {each["breaks"] for each in index() if "breaks" in each} == {*named} == {*REASONS}
 
 
+WITHOUT_CONTENTS = ("valid/withheld.ndjson", "valid/partial-start.ndjson")
+
+
 def test_stele_verify():
     for entry in index():
         policy = ["--policy", FOLDER / entry["policy"]] if entry["policy"] else []
@@ -130,6 +133,9 @@ def test_stele_verify():
             assert (done.code, checks_in(done.err)) == (code, [entry["breaks"]]), (entry, done.err)
         elif entry["verdict"] == "newer":
             assert (done.code, "upgrade the client" in done.err) == (1, True), entry
+        elif entry["file"] in WITHOUT_CONTENTS:
+            accepted = stele("verify", "--file", FOLDER / entry["file"], *policy, "--without-contents")
+            assert (done.code, accepted.code) == (1, 0), (entry, accepted.err)
         else:
             assert done.code == 0, (entry, done.err)
 
