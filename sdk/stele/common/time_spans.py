@@ -42,6 +42,8 @@ class Span(NamedTuple):
     last: datetime
     words: str
     """Such as "31 March 2026, UTC" or "31 March 2026, 17:00, Europe/Berlin"."""
+    day: date
+    """The calendar day, in the zone that was typed."""
     is_day: bool = False
 
     @property
@@ -69,7 +71,7 @@ def parse_span(text: str, now: datetime | None = None) -> Span:
 def _ago(count: int, unit: str, now: datetime) -> Span:
     instant = (now - timedelta(**{f"{unit}s": count})).astimezone(UTC)
     age = f"{count} {unit}{'' if count == 1 else 's'} ago"
-    return Span(instant, instant, f"{age} ({_day_words(instant)}, {instant:%H:%M:%S}, UTC)")
+    return Span(instant, instant, f"{age} ({_day_words(instant)}, {instant:%H:%M:%S}, UTC)", instant.date())
 
 
 def _in_figures(text: str) -> str:
@@ -92,7 +94,7 @@ def _span(text: str) -> Span:
     words = ", ".join(filter(None, (_day_words(day), clock, zone_words)))
     if re.fullmatch(_RFC_3339, text):
         instant = datetime_of(parse_time(text))
-        return Span(instant, instant, words)
+        return Span(instant, instant, words, day)
     first = datetime.combine(day, _filled(clock, "00:00:00.000000"), zone)
     # In an hour that a zone repeats, a day ends with the second pass.
     last = datetime.combine(day, _filled(clock, "23:59:59.999999"), zone).replace(fold=1)
@@ -101,7 +103,7 @@ def _span(text: str) -> Span:
             f"the clocks of {zone} skip or repeat {day} {clock}. Give the offset in place of the zone: "
             f"{first:%z} before the change, or {last:%z} after it"
         )
-    return Span(first.astimezone(UTC), last.astimezone(UTC), words, is_day=not clock)
+    return Span(first.astimezone(UTC), last.astimezone(UTC), words, day, is_day=not clock)
 
 
 def _filled(clock: str, filler: str) -> time:
