@@ -14,8 +14,8 @@ from itertools import filterfalse
 from math import isfinite
 from typing import Any, Literal, NoReturn
 
+from stele.common.amounts import Notation, amount_of, is_ambiguous, with_point
 from stele.format.limits import INTEGER_MAX
-from stele.load.amounts import Notation, amount_of
 from stele.rules.declaration import Field
 from stele.rules.values import Unfit, stored_value
 
@@ -41,7 +41,6 @@ is_numeral = re.compile(
     r"[+-]?(?:[0-9]{1,400}(?:\.[0-9]{0,400})?|\.[0-9]{1,400})(?:[eE][+-]?[0-9]{1,3})?"
 ).fullmatch
 has_leading_zero = re.compile(r"\s*[+-]?0[0-9]").match
-is_ambiguous = re.compile(r"[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}").fullmatch
 _short_integer_matches = re.compile("0|-?[1-9][0-9]{0,14}").fullmatch
 _integer_matches = re.compile("0|-?[1-9][0-9]{0,15}").fullmatch
 is_iso_time = re.compile(
@@ -53,13 +52,6 @@ _value_matches = re.compile(
     r"|(?:[0-9]{1,2}[ ./-]*[^\W\d]{3,9}|[^\W\d]{3,9}\.? [0-9]{1,2})[ .,/-]+[0-9]{2,4}"  # 4 Mar 2026
 ).fullmatch
 _midnight_matches = re.compile(r"(.{10})[T ]00:00(?::00(?:\.0+)?)?").fullmatch
-_THOUSANDS = {
-    mark: re.compile(
-        rf"[+-]?[1-9](?:[0-9]{{0,2}}(?:[{other}'’\s][0-9]{{3}})+"
-        rf"|[0-9]?(?:[{lakh}\s][0-9]{{2}})+[{lakh}\s][0-9]{{3}})"  # India writes 12,34,567.
-    ).fullmatch
-    for mark, other, lakh in ((".", ",", ","), (",", ".", ""), (None, "", ""))
-}
 _TRUTH = {"true": True, "false": False}
 _DECLARED_TRUTH = _TRUTH | {"t": True, "f": False, "1": True, "0": False}
 
@@ -133,14 +125,6 @@ def digits_of(
             "which are also fields of Python's LoadOptions"
         )
     return Decimal(number)
-
-
-def with_point(text: str, decimal_mark: str | None) -> str:
-    """Normalize a number's separators, as in "1.234,5" to "1234.5". Returns "" for a misplaced point."""
-    whole, *fraction = text.split(decimal_mark or ".")
-    if _THOUSANDS[decimal_mark](whole):
-        whole = re.sub("[^0-9+-]", "", whole)
-    return "" if "." in whole else ".".join([whole, *fraction])
 
 
 def json_number(exact: Decimal) -> int | float:

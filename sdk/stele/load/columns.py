@@ -9,7 +9,7 @@ from functools import partial
 from itertools import islice, repeat
 from typing import Any, Literal, NamedTuple
 
-from stele.load.amounts import Notation
+from stele.common.amounts import Notation, is_ambiguous
 from stele.load.cells import (
     EMPTY_TEXT,
     DecimalMark,
@@ -18,7 +18,6 @@ from stele.load.cells import (
     digits_of,
     exact_json,
     has_leading_zero,
-    is_ambiguous,
     is_integer,
     is_numeral,
     is_shortened,

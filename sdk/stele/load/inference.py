@@ -12,7 +12,7 @@ from decimal import Decimal
 from itertools import filterfalse, islice
 from typing import Literal
 
-from stele.load.amounts import Amount, Notation, amount_of
+from stele.common.amounts import Amount, Notation, amount_of
 from stele.load.cells import (
     Nulls,
     has_leading_zero,

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from enum import IntEnum
 from functools import lru_cache
 
-from stele.load.amounts import currency_of
+from stele.common.amounts import currency_of
 from stele.load.cells import EMPTY_TEXT, is_value
 
 _TOTALS = (

@@ -5,7 +5,8 @@
 
 from __future__ import annotations
 
-from stele.load.cells import DecimalMark, is_ambiguous, is_numeral, with_point
+from stele.common.amounts import is_ambiguous, with_point
+from stele.load.cells import DecimalMark, is_numeral
 
 _MARKS: tuple[DecimalMark, ...] = (".", ",")
 

@@ -9,10 +9,10 @@ from itertools import chain, compress, islice
 from typing import Any
 
 from stele.client.bulk.target import BulkTarget
+from stele.common.amounts import Notation
 from stele.common.errors import InputError, UsageError
 from stele.common.extras import install_advice
 from stele.common.observer import Warn
-from stele.load.amounts import Notation
 from stele.load.column_types import Chooser
 from stele.load.columns import Column, Refuse, documents
 from stele.load.csv_file import read_table

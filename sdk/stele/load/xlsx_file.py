@@ -17,8 +17,8 @@ from zipfile import BadZipFile, ZipFile
 import msgspec
 from python_calamine import CalamineError, CalamineWorkbook
 
+from stele.common.amounts import amount_of, currency_of
 from stele.common.errors import InputError, UsageError
-from stele.load.amounts import amount_of, currency_of
 from stele.load.cells import Nulls
 from stele.load.columns import ColumnType, Refuse
 from stele.load.marks import Marks

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from xml.parsers import expat
 from zipfile import ZipFile
 
-from stele.load.amounts import currency_of
+from stele.common.amounts import currency_of
 
 UNPACKED_SIZE_BYTES_MAX = 1024 * 1024 * 1024
 

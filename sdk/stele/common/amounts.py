@@ -41,6 +41,14 @@ _parts = re.compile(
 # The accounting format writes zero as a dash, beside a currency or padded like the digits of other rows.
 _zero_parts = re.compile(r"\s*([^0-9]{0,8}?)\s*[-−–—‐‑‒﹣－](\s*)([^0-9\s]{0,8})\s*").fullmatch
 _tokens = re.compile(r"[^\W\d]+(?:[$¥]|\.)?|[^\s\u200e\u200f\u202a-\u202e]").findall
+is_ambiguous = re.compile(r"[+-]?[1-9][0-9]{0,2}[.,][0-9]{3}").fullmatch
+_THOUSANDS = {
+    mark: re.compile(
+        rf"[+-]?[1-9](?:[0-9]{{0,2}}(?:[{other}'’\s][0-9]{{3}})+"
+        rf"|[0-9]?(?:[{lakh}\s][0-9]{{2}})+[{lakh}\s][0-9]{{3}})"  # India writes 12,34,567.
+    ).fullmatch
+    for mark, other, lakh in ((".", ",", ","), (",", ".", ""), (None, "", ""))
+}
 
 
 class Amount(NamedTuple):
@@ -66,6 +74,14 @@ def _zero_of(cell: str) -> Amount | None:
     found = _zero_parts(cell) if len(cell) <= _ZERO_LENGTH_MAX else None
     meaning = found and any(found.groups()) and _sign_and_currency(found[1], found[3])
     return Amount("0", *meaning) if meaning and not meaning[0] else None
+
+
+def with_point(text: str, decimal_mark: str | None) -> str:
+    """Normalize a number's separators, as in "1.234,5" to "1234.5". Returns "" for a misplaced point."""
+    whole, *fraction = text.split(decimal_mark or ".")
+    if _THOUSANDS[decimal_mark](whole):
+        whole = re.sub("[^0-9+-]", "", whole)
+    return "" if "." in whole else ".".join([whole, *fraction])
 
 
 def currency_of(text: str) -> str:
