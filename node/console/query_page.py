@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 from functools import partial
 from hashlib import sha256
 from time import perf_counter
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 from aiohttp import web
@@ -19,18 +19,15 @@ from node.api.edge.parameters import Query
 from node.api.edge.route import Call, Routes
 from node.background import on_thread
 from node.console.as_of import AsOf, parse_as_of
-from node.console.contents import preview
 from node.console.csv_files import query_csv
 from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import FORM, HTML, ROOT, check_own_form, page, render
+from node.console.query_result import named_columns, result_table
 from node.console.sign_in import read_form
 from node.problems import Problem
 from stele.format.expiring_key import expiring_key
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
 
-CONSOLE_QUERY_ROWS_MAX = 200
-CONSOLE_QUERY_COLUMNS_MAX = 30
-"""The most columns of a query's result that the page shows."""
 CONSOLE_FORM_DAYS = 7
 """How long a page of the editor can send a write."""
 
@@ -39,28 +36,8 @@ _NO_QUERY = {"title": "Only a query can be downloaded", "detail": "This statemen
 _NO_SECONDS = {"title": "The time limit is not valid", "detail": "Give a number of seconds, such as 300."}
 _SECONDS = re.compile(r"[0-9]{1,9}(\.[0-9]{1,9})?")
 _FORM_ID = re.compile("expires-[0-9-]{11}[0-9a-f]{32}")
-_NOT_FACTS = ("rows", "types", "warnings", "notices", "erased")
-_NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
 ROUTES = Routes("console", ROOT)
-
-
-class _Answer(msgspec.Struct):
-    """The answer of `POST …/query`: rows and further members."""
-
-    rows: list[msgspec.Raw]
-    types: dict[int, Any] = {}
-    """Maps a row index to the types of that row and the following rows, up to the next entry."""
-    warnings: list[str] = []
-    notices: list[str] = []
-    read_seq: int = -1
-    erased: int = 0
-
-
-class _Cell(NamedTuple):
-    text: str
-    whole: bool
-    is_number: bool
 
 
 class StatementQuery(Query, kw_only=True, frozen=True):
@@ -127,10 +104,11 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
             raise
         is_spent = refused.slug in ("idempotency-key-expired", "already-committed")
         return await show(refused=refused, form_id="" if is_spent else form_id)
-    if "csv" in form:
-        return await query_csv(ledger, answered)
     took_ms = (perf_counter() - started_s) * 1000
-    answer = await on_thread(partial(_table, answered))
+    named = await named_columns(call, api, asked, as_of)
+    if "csv" in form:
+        return await query_csv(ledger, answered, named)
+    answer = await on_thread(partial(result_table, answered, named))
     answer["warnings"] += [_SENT_BEFORE] if is_repeat else []
     is_read = first_word(asked) != "EXPLAIN" and not may_change(asked)
     written = body if may_change(asked) else None
@@ -200,49 +178,3 @@ async def _show(
         written=_digest(form_id, written) if written else "",
     )
     return await on_thread(rendering)
-
-
-def _table(answered: bytes) -> dict[str, Any]:
-    """Convert a query's JSON response to template variables for the result table.
-
-    Each member of the rows becomes a column. `others` has the response's metadata, such as `read_seq`.
-    """
-    answer = msgspec.json.decode(answered, type=_Answer)
-    shown = answer.rows[:CONSOLE_QUERY_ROWS_MAX]
-    columns: dict[str, None] = {}
-    rows: list[tuple[dict[str, msgspec.Raw], dict[str, Any]]] = []
-    types = None
-    for place, raw in enumerate(shown):
-        types = answer.types.get(place, types)
-        try:
-            row, of_row = msgspec.json.decode(raw, type=dict[str, msgspec.Raw]), types or {}
-        except msgspec.ValidationError:
-            row, of_row = {"": raw}, {"": types}  # SELECT VALUE may return any value.
-        columns.update(dict.fromkeys(row))
-        rows.append((row, of_row))
-    others = msgspec.json.decode(answered, type=dict[str, msgspec.Raw])
-    names = list(columns)[:CONSOLE_QUERY_COLUMNS_MAX]
-    cells = [
-        [_cell(row[name], of_row.get(name)) if name in row else None for name in names]
-        for row, of_row in rows
-    ]
-    return {
-        "columns": [name[: limits.CONSOLE_PREVIEW_CHARACTERS] for name in names],
-        "rows": cells,
-        "numbers": {place for row in cells for place, cell in enumerate(row) if cell and cell.is_number},
-        "count": len(answer.rows),
-        "read_seq": answer.read_seq,
-        "rows_max": CONSOLE_QUERY_ROWS_MAX,
-        "columns_max": CONSOLE_QUERY_COLUMNS_MAX,
-        "characters_max": limits.CONSOLE_PREVIEW_CHARACTERS,
-        "erased": answer.erased,
-        "warnings": answer.warnings + answer.notices,
-        "others": {name: preview(value) for name, value in others.items() if name not in _NOT_FACTS},
-    }
-
-
-def _cell(value: msgspec.Raw, kind: object) -> _Cell:
-    """Format a result value as a cell of JSON text. A decimal, a string in JSON, loses its quotes."""
-    text, whole = preview(value)
-    digits = text.strip('"') if kind == "decimal" else text
-    return _Cell(digits, whole, True) if _NUMBER.fullmatch(digits) else _Cell(text, whole, False)

@@ -4,37 +4,46 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from typing import Annotated, ClassVar, Literal, NamedTuple
+from difflib import get_close_matches
+from typing import Annotated, Literal
 
 import msgspec
 
-from node import limits
-from node.api.edge.parameters import Query
 from node.api.edge.route import Call
+from node.console.contents import preview
+from node.console.filters import (
+    NUMBER,
+    NUMBERS,
+    NUMERIC_TYPES,
+    Filter,
+    FilterQuery,
+    Needs,
+    Text,
+    like_pattern,
+    read_filter,
+)
 from node.console.own_api import OwnApi
 from node.console.statements import Answer, ask
 from node.problems import Problem
 from stele.client.queries.changes import quoted
 from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.names import COMMITTED
+from stele.wire.ledgers import TableInfo
 
 CONSOLE_SKIPPED_ROWS_MAX = 100_000
 """Rows that a page can skip. A sort keeps them in memory."""
 
-COMPARISONS = {"is": "=", "is not": "<>", "at least": ">=", "at most": "<=", "contains": "LIKE"}
+CONSOLE_SAMPLED_DOCUMENTS = 200
+"""Documents whose fields are suggested in place of an unknown field."""
+
+NARROWING = "Give a prefix of the keys, or filter by a declared field that has an index"
 
 _METADATA = {"_key": "r.metadata.id", "_written_at": "r.metadata.txTime", "_by": "r.metadata.principal"}
-_is_number = re.compile(r"-?[0-9]+(\.[0-9]+)?").fullmatch
-_Text = Annotated[str, msgspec.Meta(max_length=512)]
-
-
-class FilterQuery(Query, kw_only=True, frozen=True):
-    comparisons: ClassVar = COMPARISONS
-    field: _Text = ""
-    comparison: Literal["is", "is not", "at least", "at most", "contains"] = "is"
-    value: _Text = ""
+_METADATA_TYPES = {"_key": "STRING", "_written_at": "TIMESTAMP", "_by": "STRING"}
+_NAMES_LISTED_MAX = 20
 
 
 class TableQuery(FilterQuery, kw_only=True, frozen=True):
@@ -46,15 +55,20 @@ class TableQuery(FilterQuery, kw_only=True, frozen=True):
     """The number of the block as of which the table is shown, if `as_of` is empty. The API validates it."""
     clock: Literal["", "source"] = ""
     """With "source", a time in `as_of` is PostgreSQL's commit time."""
-    sort: _Text = ""
+    sort: Text = ""
     order: Literal["", "descending"] = ""
-    total: _Text = ""
+    total: Text = ""
     skip: Annotated[int, msgspec.Meta(ge=0, le=CONSOLE_SKIPPED_ROWS_MAX)] = 0
 
     @property
     def selects(self) -> bool:
         """Whether the page needs a statement to find its rows."""
-        return bool(self.field or self.sort or self.order)
+        return bool(self.field or self.value.strip() or self.sort or self.order)
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether this is a later page of the present, which reads the block of its first page."""
+        return bool(self.block and self.skip and not self.as_of)
 
     @property
     def kept(self) -> dict[str, str]:
@@ -77,16 +91,53 @@ class Selected(msgspec.Struct):
     version: int
 
 
-class Selection(NamedTuple):
+class _Unfit(msgspec.Struct):
+    id: str
+    found: msgspec.Raw
+
+
+@dataclass(frozen=True)
+class Selection:
     """Queries the documents that match the filter on a table's page, as of block `seq`.
 
     For a table mirrored from PostgreSQL, `source_time` selects an earlier state by PostgreSQL's commit time.
+    Statements have permissive rules, so each value that they would skip is looked for first.
     """
 
     query: TableQuery
     types: Mapping[str, str]
+    filter: Filter | None
     seq: int
     source_time: str | None
+
+    @classmethod
+    async def checked(
+        cls, call: Call, api: OwnApi, query: TableQuery, rules: TableInfo, seq: int, source_time: str | None
+    ) -> Selection:
+        """Read the form, and check that the table has its fields and fitting values. Raises Refused, Problem."""
+        declared = rules.declaration.fields if rules.declaration else ()
+        types = {each.name: each.type for each in declared} | _METADATA_TYPES
+        is_closed = bool(rules.declaration and rules.declaration.closed)
+        whole = cls(query, types, None, seq, source_time)
+        for name in dict.fromkeys([query.field, query.sort, query.total]):
+            if name and name not in types:
+                await whole._check_field(call, api, name, is_closed=is_closed)
+        read = read_filter(query, types.get(query.field))
+        if read and read.needs:
+            await whole._check_values(call, api, query.field, read.needs, "compared")
+        return cls(query, types, read, seq, source_time)
+
+    @property
+    def meaning(self) -> str:
+        """A sentence that says which rows are selected, and in which order. Empty for all rows by key."""
+        query = self.query
+        conditions = [f"the key begins with “{query.prefix}”"] if query.prefix else []
+        conditions += [self.filter.meaning] if self.filter else []
+        sentence = f"Rows with this filter: {', and '.join(conditions)}" if conditions else "All rows"
+        if not (query.sort or query.order):
+            return f"{sentence}." if conditions else ""
+        by_value = ", numbers by value and before other values" if self._sorts_texts else ""
+        return f"{sentence}; sorted by {query.sort or '_key'}, {query.order or 'ascending'}{by_value}."
 
     def revisions(self, table: str) -> tuple[str, list[object]]:
         """The FROM item that reads the table's revisions under the alias `r`, and its parameters."""
@@ -94,32 +145,70 @@ class Selection(NamedTuple):
             return f"{quoted(COMMITTED + table)} AS r", []
         return f"{quoted(COMMITTED + table)} AS OF SOURCE TIME ? AS r", [self.source_time]
 
-    async def page(self, call: Call, api: OwnApi) -> Answer[Selected]:
-        """The documents of a page, and one more if another page follows. Raises Refused, Problem."""
+    async def page(self, call: Call, api: OwnApi, count: int, skip: int) -> Answer[Selected]:
+        """Up to `count` of the matching documents in their order, after `skip`. Raises Refused, Problem."""
         source, parameters = self._matching(call.names[1])
         field, direction = self.query.sort or "_key", "DESC" if self.query.order else "ASC"
-        order, hint = f"{_path(field)} {direction}", ""
+        keys = [_path(field)]
+        if self._sorts_texts:
+            number = NUMBER.format(_path(field))
+            keys = [number, f"CASE WHEN {number} IS NULL THEN {_path(field)} END"]
+        order = f"r.metadata.id {direction}"
         if field != "_key":
-            order += " NULLS LAST, r.metadata.id"
-        if field not in self.types and field not in _METADATA:
-            # Numbers come first, by value, also if they are stored as texts. Other values follow.
-            order, hint = f"CAST({_path(field)} AS DECIMAL) {direction} NULLS LAST, {order}", PERMISSIVE
-            if self.query.field:  # The hint would also let the filter skip values of a wrong type.
-                counted = f"SELECT VALUE COUNT(*) FROM {source}"  # noqa: S608
-                await ask(call, api, int, counted, parameters, as_of_seq=self.seq)
-        text = (
-            f"{hint}SELECT r.metadata.id, r.metadata.version FROM {source} ORDER BY {order} LIMIT ? OFFSET ?"  # noqa: S608
-        )
-        parameters += [limits.CONSOLE_PAGE_ROWS + 1, self.query.skip]
-        return await ask(call, api, Selected, text, parameters, as_of_seq=self.seq)
+            order = f"{''.join(f'{each} {direction} NULLS LAST, ' for each in keys)}r.metadata.id"
+        columns = "r.metadata.id, r.metadata.version"
+        text = f"{PERMISSIVE}SELECT {columns} FROM {source} ORDER BY {order} LIMIT ? OFFSET ?"  # noqa: S608
+        return await ask(call, api, Selected, text, [*parameters, count, skip], as_of_seq=self.seq)
 
-    async def total(self, call: Call, api: OwnApi) -> Total:
+    async def total(self, call: Call, api: OwnApi) -> Answer[Total]:
         """Count all matching documents, and sum their chosen field exactly. Raises Refused, Problem."""
+        field = self.query.total
+        if self.types.get(field) not in NUMERIC_TYPES:
+            await self._check_values(call, api, field, NUMBERS, "totalled")
         source, parameters = self._matching(call.names[1])
-        number = f"CAST({_path(self.query.total)} AS DECIMAL)"
+        number = f"CAST({_path(field)} AS DECIMAL)"
         sums = f"COUNT(*) AS matching, COUNT({number}) AS numbers, CAST(SUM({number}) AS STRING) AS amount"
-        text = f"SELECT {sums} FROM {source}"  # noqa: S608
-        return (await ask(call, api, Total, text, parameters, as_of_seq=self.seq)).rows[0]
+        text = f"{PERMISSIVE}SELECT {sums} FROM {source}"  # noqa: S608
+        return await ask(call, api, Total, text, parameters, as_of_seq=self.seq)
+
+    @property
+    def _sorts_texts(self) -> bool:
+        """Whether the rows are sorted by a field that may hold numbers as texts."""
+        field = self.query.sort or "_key"
+        return field not in _METADATA and self.types.get(field) in (None, "STRING")
+
+    async def _check_field(self, call: Call, api: OwnApi, name: str, *, is_closed: bool) -> None:
+        """Raise Problem if there are documents, and none has the field."""
+        source, parameters = self._matching(call.names[1])
+        text = f"SELECT VALUE 1 FROM {source} AND {_path(name)} IS NOT MISSING LIMIT 1"  # noqa: S608
+        if not is_closed and (await ask(call, api, int, text, parameters, as_of_seq=self.seq)).rows:
+            return
+        sample = f"SELECT VALUE r.data FROM {source} LIMIT {CONSOLE_SAMPLED_DOCUMENTS}"  # noqa: S608
+        text = f"SELECT DISTINCT VALUE n FROM ({sample}) AS d, UNPIVOT d AS v AT n LIMIT 1000"  # noqa: S608
+        found = (await ask(call, api, str, text, parameters, as_of_seq=self.seq)).rows
+        if not found and not is_closed:
+            return
+        names = {each.lower(): each for each in [*found, *self.types]}
+        similar = "".join(
+            f"; did you mean {names[each]}?" for each in get_close_matches(name.lower(), names, 1)
+        )
+        listed = f". Its fields include {', '.join([*names.values()][:_NAMES_LISTED_MAX])}."
+        among = " with this prefix" if self.query.prefix else ""
+        detail = f"No document{among} in {call.names[1]} has the field “{name}”{similar or listed}"
+        raise Problem("invalid-parameter", detail, field="field")
+
+    async def _check_values(self, call: Call, api: OwnApi, field: str, needs: Needs, verb: str) -> None:
+        """Raise Problem if a matching document has a value in the field that is not what `needs` says."""
+        (source, parameters), path = self._matching(call.names[1]), _path(field)
+        text = (
+            f"{PERMISSIVE}SELECT r.metadata.id, {path} AS found FROM {source} AND {needs.unmet(path)} LIMIT 1"  # noqa: E501, S608
+        )
+        for each in (await ask(call, api, _Unfit, text, parameters, as_of_seq=self.seq)).rows:
+            detail = (
+                f"{field} cannot be {verb}: document “{each.id}” has {preview(each.found).text} in it, which is "
+                f"not {needs.noun}. Correct that document, or leave it out with a prefix of the keys"
+            )
+            raise Problem("query-invalid", f"{detail}{' or a filter' if verb == 'totalled' else ''}.")
 
     def _matching(self, table: str) -> tuple[str, list[object]]:
         """FROM and WHERE for the matching documents that are not erased, with their parameters."""
@@ -127,12 +216,11 @@ class Selection(NamedTuple):
         conditions, query = ["r.erased IS MISSING"], self.query
         if query.prefix:
             conditions.append("r.metadata.id LIKE ? ESCAPE '!'")
-            parameters.append(f"{_escaped(query.prefix)}%")
-        if query.field:
-            kinds = {**self.types, "_key": "STRING", "_written_at": "TIMESTAMP", "_by": "STRING"}
-            condition, value = condition_of(query, kinds.get(query.field))
-            conditions.append(condition.format(_path(query.field)))
-            parameters += [value] * condition.count("?")
+            parameters.append(f"{like_pattern(query.prefix)}%")
+        if self.filter:
+            condition, values = self.filter.where([_path(query.field)])
+            conditions.append(condition)
+            parameters += values
         return f"{source} WHERE {' AND '.join(conditions)}", parameters
 
 
@@ -140,11 +228,15 @@ def _path(field: str) -> str:
     return _METADATA.get(field) or f"r.data.{quoted(field)}"
 
 
+_OPERATORS = {"is": "=", "is not": "<>", "at least": ">=", "at most": "<=", "contains": "LIKE"}
+_is_number = re.compile(r"-?[0-9]+(\.[0-9]+)?").fullmatch
+
+
 def condition_of(query: FilterQuery, kind: str | None) -> tuple[str, str]:
     """Translate a filter to (WHERE condition with {0} for the field, value for every `?`). Raises Problem."""
-    operator, value = COMPARISONS[query.comparison], query.value
+    operator, value = _OPERATORS[query.comparison], query.value
     if operator == "LIKE":
-        return "LOWER(CAST({0} AS STRING)) LIKE LOWER(?) ESCAPE '!'", f"%{_escaped(value)}%"
+        return "LOWER(CAST({0} AS STRING)) LIKE LOWER(?) ESCAPE '!'", f"%{like_pattern(value)}%"
     cast = "DECIMAL" if _is_number(value) else "BOOL" if value in ("true", "false") else None
     if kind is None and operator in ("=", "<>"):
         # An undeclared field may have the value as a text, too. Values of other types differ from it.
@@ -177,7 +269,3 @@ def _typed(text: str, kind: str | None) -> str:
     if is_figure or (kind == "BOOL" and text in ("true", "false")):
         return text
     raise ValueError(text)
-
-
-def _escaped(text: str) -> str:
-    return re.sub("[!%_]", r"!\g<0>", text)

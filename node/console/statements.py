@@ -14,7 +14,7 @@ from node.console.own_api import OwnApi, Refused, address
 _Row = TypeVar("_Row")
 
 _POSITION = re.compile(r"^line [0-9]+, column [0-9]+: ")
-"""Matches the position in a query's error message. It is removed, because users do not see the statement."""
+"""Matches the position in a query's message. It is removed, because users do not see the statement."""
 
 
 class Answer(msgspec.Struct, Generic[_Row]):
@@ -25,8 +25,8 @@ class Answer(msgspec.Struct, Generic[_Row]):
 
     @property
     def notes(self) -> list[str]:
-        """The warnings about the data, without those about the statement's text."""
-        return [each for each in self.warnings + self.notices if not _POSITION.match(each)]
+        """The warnings and notices, without their positions."""
+        return [_POSITION.sub("", each) for each in self.warnings + self.notices]
 
 
 async def ask(

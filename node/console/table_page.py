@@ -22,9 +22,10 @@ from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.protection import protection_of
 from node.console.references import Links, links_of
-from node.console.selection import COMPARISONS, CONSOLE_SKIPPED_ROWS_MAX, Selected, Selection, TableQuery
+from node.console.selection import CONSOLE_SKIPPED_ROWS_MAX, NARROWING, Selected, Selection, TableQuery
 from node.console.source_state import has_source
 from node.console.statements import explained
+from node.console.table_csv import download_parameters
 from node.problems import Problem
 from stele.format.event_keys import is_event_key
 from stele.rules.declaration import Field
@@ -32,8 +33,6 @@ from stele.wire.inventory import StoredRevision
 from stele.wire.ledgers import TableInfo
 
 ROUTES = Routes("console", ROOT)
-
-_NARROWING = "Give a prefix of the keys, or filter by a field that has an index"
 
 
 class _Row(NamedTuple):
@@ -55,9 +54,10 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     ledger, table = call.names
     path = ("ledgers", ledger, "tables", table)
     typed = query.as_of.strip() or query.block.strip()
-    show = partial(show_of_ledger, call, api, "table.html", table=table, query=query, typed=typed)
+    show = partial(show_of_ledger, call, api, "table.html", table=table, query=query)
+    show = partial(show, typed="" if query.is_pinned else typed)
     show = partial(show, rules=None, protection=None, denied=None, mistake=None, rows=[], erased=0, next=None)
-    show = partial(show, comparisons=COMPARISONS, total=None, notes=(), is_mirrored=False, has_events=False)
+    show = partial(show, is_dropped=False, total=None, notes=(), is_mirrored=False, has_events=False)
     try:
         as_of = parse_as_of(typed, datetime.now(UTC)) if query.as_of.strip() else AsOf(seq=typed or None)
     except Problem as problem:
@@ -84,6 +84,9 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
             return await show(status=refused.status, rules=rules, protection=protection, denied=refused)
         if refused.slug in ("ledger-importing", "ledger-read-only"):  # The form can still choose a block.
             return await show(status=refused.status, mistake=refused.detail)
+        if refused.slug == "table-dropped" and not as_of.is_past:
+            dropped = f"The table {table} was dropped. To see its documents, enter an earlier time in As of."
+            return await show(status=refused.status, mistake=dropped, is_dropped=True)
         if not as_of.is_past or (mistake := await _mistake(call, api, as_of, refused)) is None:
             raise
         return await show(status=refused.status, mistake=mistake)
@@ -92,15 +95,16 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     block = found.read_seq if as_of.is_past else None
     links = await links_of(call, api, reader, rules, block)
     show = partial(show, rules=rules, protection=protection)
-    types = {each.name: each.type for each in (rules.declaration.fields if rules.declaration else ())}
-    selection = Selection(query, types, found.read_seq, source_time)
     try:
+        selection = await Selection.checked(call, api, query, rules, found.read_seq, source_time)
         total = await selection.total(call, api) if query.total else None
-        selected = await selection.page(call, api) if selects else None
+        selected = (
+            await selection.page(call, api, limits.CONSOLE_PAGE_ROWS + 1, query.skip) if selects else None
+        )
     except Problem as problem:
         return await show(status=problem.status, mistake=problem.detail)
     except Refused as refused:
-        return await show(status=refused.status, mistake=explained(refused, _NARROWING))
+        return await show(status=refused.status, mistake=explained(refused, NARROWING))
     following: dict[str, object] | None
     if selected is None:
         rows = await on_thread(lambda: [_row(each, columns, links) for each in found.documents])
@@ -110,11 +114,13 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         listed = selected.rows[: limits.CONSOLE_PAGE_ROWS]
         rows = await _rows_of(call, api, listed, found.read_seq, columns, links)
         # Later pages read the same block, so that a write cannot repeat or hide a row.
-        following = {"as_of": typed if as_of.is_past else found.read_seq, "skip": query.skip + len(rows)}
+        following = {"skip": query.skip + len(rows)}
+        following |= {"as_of": "", "block": found.read_seq} if query.is_pinned or not as_of.is_past else {}
         following = following if len(selected.rows) > len(rows) else None
     live = [each.document.key for each in rows if each.erased_in is None]
     authors = await authors_of(call, api, live, selection)
     lag = await lag_warnings(call, api, as_of.at) if as_of.at and not source_time else []
+    notes = [*lag, *(note for each in (selected, total) if each for note in each.notes), *authors.notes]
     return await show(
         authors=authors,
         has_events=any(map(is_event_key, [found.next or "", *(row.document.key for row in rows)])),
@@ -122,8 +128,10 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         source_time=source_time,
         selects=selects,
         skip_max=CONSOLE_SKIPPED_ROWS_MAX,
-        total=total,
-        notes=[*lag, *(selected.notes if selected else ()), *authors.notes],
+        meaning=selection.meaning,
+        download=download_parameters(selection),
+        total=total and total.rows[0],
+        notes=[*dict.fromkeys(notes)],
         as_of=as_of,
         read_seq=found.read_seq,
         block=block,
