@@ -92,7 +92,7 @@ class Filter(NamedTuple):
 
 
 def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
-    """Read the filter on a field of the declared type `kind`, if any. None without a filter. Raises Problem."""
+    """Read the filter, if the form has one. `kind` is the declared type of its field. Raises Problem."""
     typed = query.value.strip()
     if not query.field:
         if typed:

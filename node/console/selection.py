@@ -114,7 +114,7 @@ class Selection:
     async def checked(
         cls, call: Call, api: OwnApi, query: TableQuery, rules: TableInfo, seq: int, source_time: str | None
     ) -> Selection:
-        """Read the form, and check that the table has its fields and fitting values. Raises Refused, Problem."""
+        """Read the form, and check its fields and their values in the table. Raises Refused, Problem."""
         declared = rules.declaration.fields if rules.declaration else ()
         types = {each.name: each.type for each in declared} | _METADATA_TYPES
         is_closed = bool(rules.declaration and rules.declaration.closed)
@@ -201,12 +201,12 @@ class Selection:
         """Raise Problem if a matching document has a value in the field that is not what `needs` says."""
         (source, parameters), path = self._matching(call.names[1]), _path(field)
         text = (
-            f"{PERMISSIVE}SELECT r.metadata.id, {path} AS found FROM {source} AND {needs.unmet(path)} LIMIT 1"  # noqa: E501, S608
+            f"{PERMISSIVE}SELECT r.metadata.id, {path} AS found FROM {source} AND {needs.unmet(path)} LIMIT 1"  # noqa: S608
         )
         for each in (await ask(call, api, _Unfit, text, parameters, as_of_seq=self.seq)).rows:
             detail = (
-                f"{field} cannot be {verb}: document “{each.id}” has {preview(each.found).text} in it, which is "
-                f"not {needs.noun}. Correct that document, or leave it out with a prefix of the keys"
+                f"{field} cannot be {verb}: document “{each.id}” has {preview(each.found).text} in it, "
+                f"which is not {needs.noun}. Correct that document, or leave it out with a prefix of the keys"
             )
             raise Problem("query-invalid", f"{detail}{' or a filter' if verb == 'totalled' else ''}.")
 

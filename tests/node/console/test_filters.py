@@ -278,7 +278,7 @@ def test_a_selected_file_is_complete_or_refused(node, monkeypatch):
 def test_an_empty_result_has_a_header(node):
     assert "amount" in get(node, f"{TABLES}/declared/csv", field="note", value="none")
     for columns, header in (("n, 1 AS one", "n,one"), ("*", "n")):
-        form = urlencode({"statement": f"SELECT {columns} FROM texts WHERE n = 'x'", "csv": "yes"})
+        form = urlencode({"statement": f"SELECT {columns} FROM texts WHERE n = 'x'", "csv": "yes"})  # noqa: S608
         headers = {"Origin": node.url, "Content-Type": "application/x-www-form-urlencoded"}
         answer = node.ask("POST", "/console/ledgers/books/query", form.encode(), headers)
         assert answer.body.decode() == f"\ufeff{header}\n"
