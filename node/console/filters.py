@@ -31,6 +31,9 @@ NUMBER = "CAST(CASE WHEN {0} IS BOOL THEN NULL ELSE {0} END AS DECIMAL)"
 
 NUMERIC_TYPES = ("INT", "DECIMAL", "FLOAT")
 
+NAME = "NAME"
+"""The type of a key or a principal: a text that is never read as a number or a time."""
+
 _PLACES_MAX = 18
 """A text equals a number if it spells the number with up to this many decimals."""
 
@@ -105,9 +108,9 @@ def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
     operator = _OPERATORS.get(query.comparison)
     if operator is None:
         found = _containing(typed, kind)
-    elif kind in (None, "STRING", "ARRAY", "OBJECT"):
-        found = _of_any_type(query.value, typed, operator, is_quoted=is_quoted)
-        if operator == "=" and kind != "STRING":
+    elif kind in (None, "STRING", "ARRAY", "OBJECT", NAME):
+        found = _of_any_type(query.value, typed, operator, is_text=is_quoted or kind == NAME)
+        if operator == "=" and kind not in ("STRING", NAME):
             found = _or_in_list(found)
     else:
         found = _declared(typed, operator, kind)
@@ -156,11 +159,11 @@ def _declared(typed: str, operator: str, kind: str | None) -> Filter:
     return found if _begins_with_day(typed) else found._replace(fixed_value=span.first.isoformat())
 
 
-def _of_any_type(entered: str, typed: str, operator: str, *, is_quoted: bool) -> Filter:
+def _of_any_type(entered: str, typed: str, operator: str, *, is_text: bool) -> Filter:
     """Compare a field that may hold numbers and times as texts. The typed value decides how."""
     if operator == "=":
-        return _one_of([typed], f"the text “{typed}”") if is_quoted else _equal_to(entered, typed)
-    if not is_quoted:
+        return _one_of([typed], f"the text “{typed}”") if is_text else _equal_to(entered, typed)
+    if not is_text:
         if _begins_with_day(typed):
             return _by_text_of_time(operator, _span(typed))._replace(needs=_TIMES)
         if (number := _number(typed)) is not None:
@@ -187,7 +190,7 @@ def _equal_to(entered: str, typed: str) -> Filter:
         return _one_of(texts, f"the text “{typed}”")
     spellings = (f"{number:.{places}f}" for places in range(_PLACES_MAX + 1))
     texts += [each for each in spellings if Decimal(each) == number]
-    found = _one_of(texts, f"the number {number:f}")
+    found = _one_of(texts, f"the number {number:f}" + ("" if typed == f"{number:f}" else f" or “{typed}”"))
     test = f"{found.test} OR {{0}} IS NOT STRING AND {NUMBER} = CAST(? AS DECIMAL)"
     return found._replace(test=test, parameters=[*texts, str(number)])
 

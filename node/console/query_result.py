@@ -50,7 +50,8 @@ async def named_columns(call: Call, api: OwnApi, statement: str, as_of: AsOf) ->
     if may_change(statement):
         return []
     path = ("ledgers", call.names[0], "tables")
-    found: TableList = await api.get(call, *path, kind=TableList, as_of=as_of.at, as_of_seq=as_of.seq)
+    moment = {"as_of": as_of.at, "as_of_seq": as_of.seq}
+    found: TableList = await api.get(call, *path, kind=TableList, limit=limits.PAGE_LIMIT_MAX, **moment)
     declarations = {each.name: each.declaration for each in found.tables}
     return [*await on_thread(partial(result_columns, statement, declarations))]
 
