@@ -120,6 +120,7 @@ async def show_blocks(call: Call, query: BlocksQuery, api: OwnApi) -> web.Respon
 async def show_block(call: Call, query: BlockQuery, api: OwnApi) -> web.Response:
     """Show a block and its revisions."""
     ledger, seq = call.names
+    read_seq = (await api.get(call, "ledgers", ledger))["size"] - 1
     block = await api.get(call, "ledgers", ledger, "blocks", seq, kind=_Block)
     end = query.after + limits.CONSOLE_PAGE_ROWS
     system = await _system_tables(call, api)
@@ -143,6 +144,7 @@ async def show_block(call: Call, query: BlockQuery, api: OwnApi) -> web.Response
         },
         authors=await commits_of(call, api, [block.header.seq] if readable else []),
         block=block,
+        read_seq=read_seq,
         revisions=revisions,
         after=query.after,
         next=end if end < len(block.revisions) else None,

@@ -24,7 +24,7 @@ CONSOLE_PROTECTIONS_MAX = 200
 
 ROUTES = Routes("console", ROOT)
 
-_PROVABLE = {"not-found": "missing", "gone": "deleted", "erased": "erased", "table-dropped": "missing"}
+_PROVABLE = {"not-found": "missing", "gone": "deleted", "erased": "erased", "table-dropped": "dropped"}
 """Maps the API's error code for an absent document to the state that the document's proof must show."""
 
 
@@ -75,9 +75,11 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
     path = ("ledgers", ledger, "tables", table, "documents", key)
     version = None if query.version is UNSET else query.version
     block = None if query.block is UNSET else query.block
+    # An error does not name the block that was read, which the badge needs to tell a change from a lie.
+    read_seq = (await api.get(call, "ledgers", ledger))["size"] - 1 if block is None else block
     document, missing = None, None
     try:
-        document = await api.get(call, *path, kind=Document, version=version, as_of_seq=block)
+        document = await api.get(call, *path, kind=Document, version=version, as_of_seq=read_seq)
     except Refused as refused:
         if refused.slug not in _PROVABLE:
             raise
@@ -96,6 +98,7 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
         table=table,
         key=key,
         version=version,
+        read_seq=read_seq,
         document=document,
         content=None if document is None else laid_out(document.data),
         missing=missing,

@@ -32,6 +32,7 @@ _ANSWER = Content(JSON, {"type": "object"})
 
 class ProofQuery(Query, kw_only=True, frozen=True):
     version: Version | UnsetType = UNSET
+    as_of_seq: Seq | UnsetType = UNSET
     cosigners: Cosigners = ""
 
 
@@ -74,6 +75,7 @@ async def get_document_proof(call: Call, query: ProofQuery, api: OwnApi) -> web.
         api,
         *("ledgers", ledger, "tables", table, "documents", key),
         version=version,
+        as_of_seq=None if query.as_of_seq is UNSET else query.as_of_seq,
         proof="true",
         cosigners=query.cosigners,
     )
@@ -101,7 +103,7 @@ async def get_history_proof(call: Call, query: HistoryQuery, api: OwnApi) -> web
 
 
 @ROUTES("GET", "/ledgers/{ledger}/blocks/{seq}/proof", "The block.", permission="public", content=_ANSWER)
-async def get_block_proof(call: Call, query: ProofQuery, api: OwnApi) -> web.Response:
+async def get_block_proof(call: Call, query: CheckpointQuery, api: OwnApi) -> web.Response:
     """Get a block with its proof."""
     ledger, seq = call.names
     return await _passed_on(

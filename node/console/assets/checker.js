@@ -42,17 +42,18 @@ export class Checker {
     return { verifier, words: [...words, await remember(this.#ledger, checkpoint)] };
   }
 
-  // Verifies the newest revision under a key, or number `version`. `data` is the content in the answer.
+  // Verifies the newest revision under a key, or number `version`, now or at `moment`. `data` is the content in the answer.
   async document({ proof, data, ...question }, told) {
     const verifier = await this.accept(proof?.checkpoint, told);
     const proven = await verifier.document(data === undefined ? proof : withContents(proof, [data]), question);
-    const found = proven.revision ? factOf(proven.revision) : { state: "missing" };
+    const isDropped = proven.tableState === "dropped" && question.version === undefined;
+    const found = proven.revision ? factOf(proven.revision) : { state: isDropped ? "dropped" : "missing" };
     told(placeInWords(proven, question));
     found.signers?.forEach((key) => told(`It is signed by ${key}.`));
     if (found.state === "document") told("Salt and content hash to the commitment in the revision's leaf.");
     if (found.state === "deleted") told("The revision is a deletion.");
     if (found.state === "erased") told(`Block ${found.erasedBy} erased the content.`);
-    return { found, receipt: () => documentReceipt(verifier, { proof, data }, question, proven) };
+    return { ...proven, found, receipt: () => documentReceipt(verifier, { proof, data }, question, proven) };
   }
 
   // Verifies consecutive revisions of a key, newest first: from the newest one on, or those before version `before`.
@@ -61,7 +62,7 @@ export class Checker {
     const { checkpoint, revisions } = await verifyHistory(answer, verifier, { table, key, before });
     if (!revisions.length) throw new Wrong("the node proves no history of this document");
     if (before === undefined) told(`The state map in block ${checkpoint.size - 1} names version ${revisions[0].version} as the newest.`);
-    return { facts: revisions.map(factOf), receipt: () => historyReceipt(verifier, answer, { table, key }) };
+    return { checkpoint, facts: revisions.map(factOf), receipt: () => historyReceipt(verifier, answer, { table, key }) };
   }
 
   // The quorum that must sign an answer, as the API's parameter `signers`.

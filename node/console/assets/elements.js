@@ -7,6 +7,8 @@ const DECEPTIVE = /((?![\n\u200c\u200d\ufe00-\ufe0f])[\p{Cc}\p{Default_Ignorable
 
 export const counted = (number, noun) => `${number} ${noun}${number === 1 ? "" : "s"}`;
 
+export const sentence = (text) => text.charAt(0).toUpperCase() + text.slice(1) + (text.endsWith(".") ? "" : ".");
+
 // Strings among the children stay text, and show the code of each deceptive character.
 export function element(kind, children = [], className = "") {
   const made = Object.assign(document.createElement(kind), className && { className });

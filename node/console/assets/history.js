@@ -1,17 +1,60 @@
-// Compares the history on a page with proved revisions.
+// The badge of a history: compares the page with proved revisions.
 //
 // The node's differences are computed again here, by the rules and limits of contents.py and history.py.
 
-import { Wrong, jsonOf } from "./shown.js";
+import { checkRecent, checkTableStands, isErasedSince } from "./changes.js";
+import { showsTime } from "./facts.js";
+import { ask } from "./requests.js";
+import { Changed, Wrong, jsonOf } from "./shown.js";
 
+const CONTEXTS_TABLE = "_stele_contexts";
 const COMPARED_SIZE_BYTES_MAX = 64 << 10;
 const CHANGES_MAX = 100;
 const CHARACTERS_MAX = 4 << 10;
 
 const encoder = new TextEncoder();
 
-export function showsTime({ dateTime, textContent }, at) {
-  return dateTime === at && textContent === `${at.slice(0, 10)} ${at.slice(11, 23)}`.replace(/Z$/, "");
+// Returns a function that makes the receipt of the whole history.
+export async function checkHistory(badge, context, told) {
+  const after = new URLSearchParams(location.search).get("after");
+  const { facts, answer } = await provedHistory(badge, context, after === null ? {} : { after }, told);
+  const section = badge.closest("section");
+  await checkUnchanged(section, facts, answer, context);
+  compareHistory(section, facts, told);
+  return async () => {
+    const whole = await provedHistory(badge, context, { whole: true }, () => {});
+    await checkUnchanged(section, whole.facts, whole.answer, context);
+    if (whole.facts.at(-1).version > 0) throw new Error("the history is too large for one receipt: download those of single versions");
+    return whole.receipt();
+  };
+}
+
+async function provedHistory(badge, context, query, told) {
+  const { table, key, proof } = badge.dataset;
+  const answer = await ask(proof, { cosigners: context.cosigners, ...query });
+  if (!answer.revisions) await checkTableStands(context, table, context.readSeq);
+  const before = query.after === undefined ? undefined : parseInt(query.after);
+  const proved = await context.checker.history({ ...answer, table, key, before }, told);
+  checkRecent(proved.checkpoint, context.floorSeq);
+  return { ...proved, answer };
+}
+
+// Throws Changed for a proved write or erasure since the page was made, unless a revision that it left alone is wrong.
+async function checkUnchanged(section, facts, answer, context) {
+  const isLater = (fact) => fact?.seq > context.readSeq || fact?.erasedBy > context.readSeq;
+  const changed = new Set(facts.filter(isLater));
+  // The history only states that a context is erased.
+  for (const fact of facts.filter((_, at) => answer.revisions[at].context_erased > context.readSeq)) {
+    if (await isErasedSince(context, { table: CONTEXTS_TABLE, key: fact.tx, version: 0 })) changed.add(fact);
+  }
+  if (!changed.size) return;
+  for (const item of section.querySelectorAll(".history > li")) {
+    const at = facts.findIndex((fact) => item.querySelector("[data-part=version]")?.textContent === `Version ${fact.version}`);
+    const [fact, previous] = [facts[at], facts[at + 1]];
+    const isComparable = fact && (previous || fact.version === 0) && !changed.has(fact) && !isLater(previous);
+    if (isComparable) compareRevision(item, fact, previous);
+  }
+  throw new Changed("the history has changed since this page was made: load it again");
 }
 
 // Throws unless the section lists these facts, in their order. The last one may only be there for comparison.

@@ -1,28 +1,23 @@
 // Saves receipts of answers that the browser has verified.
 
+import { sentence } from "./elements.js";
 import { holdWarning } from "./verify.js";
 
 const KEEP_FILE_MS = 60_000;
 
-// Shows the button after a badge, if there is one. A click saves the receipt that `make` returns.
-export function offer(badge, make) {
-  const place = badge.nextElementSibling;
-  if (!place?.matches(".receipt")) return;
-  const state = place.querySelector("[role=status]");
-  place.hidden = false;
-  place.querySelector("button").addEventListener("click", async () => {
-    try {
-      const receipt = await make();
-      save(receipt);
-      const warning = holdWarning(receipt);
-      state.textContent = warning ? `Warning: ${warning}.` : "";
-    } catch (error) {
-      state.textContent = error.message;
-    }
-  });
+// Saves the receipt that `make` returns, and says in the element `status` what the reader must know.
+export async function download(make, status) {
+  try {
+    const receipt = await make();
+    save(receipt);
+    const warning = holdWarning(receipt);
+    status.textContent = warning ? `Warning: ${warning}.` : "";
+  } catch (error) {
+    status.textContent = `Not downloaded. ${sentence(error.message)}`;
+  }
 }
 
-export function save(receipt) {
+function save(receipt) {
   const { table, key, kind, version, block, read_seq: readSeq } = receipt;
   // Indentation would make the rows of an answer much larger.
   const text = JSON.stringify(receipt, null, kind === "cosigned" ? 0 : 1);

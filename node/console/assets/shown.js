@@ -1,4 +1,4 @@
-// Values as pages show them, and the error for a page that differs from what is proved.
+// Values as pages show them, and the errors for a page that differs from what is proved.
 
 import { VerificationError, canonical } from "./verify.js";
 
@@ -7,6 +7,9 @@ export class Wrong extends VerificationError {
     super("mismatch", message);
   }
 }
+
+// The page differs from the ledger because of a later change, which is proved.
+export class Changed extends Error {}
 
 // Canonical JSON; undefined for a missing value.
 export const jsonOf = (value) => (value === undefined ? undefined : canonical(value));

@@ -3,6 +3,7 @@
 // Both are stored in the browser, for this origin only. If the reader has not set a policy, the browser creates
 // one from the keys that the cluster states at the first visit, and refuses other keys later.
 
+import { ask } from "./requests.js";
 import { Wrong } from "./shown.js";
 import { TrustPolicy, fromBase64, fromHex, toBase64, toHex, verifyGrowth } from "./verify.js";
 
@@ -39,11 +40,7 @@ export function forgetCheckpoints() {
 }
 
 export async function trustedPolicy() {
-  if (!savedPolicy()) {
-    const answer = await fetch("/v1/cluster/keys");
-    if (!answer.ok) throw new Error("the cluster does not state its keys now");
-    await savePolicy(statedPolicy(await answer.json()), false);
-  }
+  if (!savedPolicy()) await savePolicy(statedPolicy(await ask("/v1/cluster/keys")), false);
   return TrustPolicy.parse(savedPolicy().text);
 }
 
@@ -70,15 +67,8 @@ export async function remember({ name, id, path }, checkpoint) {
   }
   const seen = { origin: checkpoint.origin, size: saved.size, root: toHex(fromBase64(saved.root)) };
   const [from, to] = seen.size <= checkpoint.size ? [seen, checkpoint] : [checkpoint, seen];
-  const hashes = from.size === to.size || from.size === 0 ? [] : await growthPath(path, from.size, to.size);
+  const hashes = from.size === to.size || from.size === 0 ? [] : (await ask(`${path}/growth`, { from: from.size, to: to.size })).path;
   await verifyGrowth(from, to, hashes);
   if (to === checkpoint) keep();
   return `It agrees with the one of ${seen.size} blocks that this browser has seen before.`;
-}
-
-async function growthPath(path, from, to) {
-  const answer = await fetch(`${path}/growth?from=${from}&to=${to}`);
-  const body = await answer.json();
-  if (!answer.ok) throw new Error(body.detail);
-  return body.path;
 }

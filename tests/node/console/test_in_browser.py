@@ -665,7 +665,7 @@ async def test_a_query_is_complete_only_with_the_proved_rows(watched: Watched, n
         await route.continue_()
 
     await page.route("**/description", write_first, times=1)
-    assert await run(balance) == ("proved", ["13.50"])
+    assert await run(balance) == ("stale", ["12.50"])
 
     async def alter_the_page(route: Route) -> None:
         await page.eval_on_selector("#result code", "(cell) => cell.textContent = '99'")
