@@ -75,7 +75,7 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
     path = ("ledgers", ledger, "tables", table, "documents", key)
     version = None if query.version is UNSET else query.version
     block = None if query.block is UNSET else query.block
-    # An error does not name the block that was read, which the badge needs to tell a change from a lie.
+    # The badge tells a change from a lie by a proof as of this block.
     read_seq = (await api.get(call, "ledgers", ledger))["size"] - 1 if block is None else block
     document, missing = None, None
     try:

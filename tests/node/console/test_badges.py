@@ -44,7 +44,7 @@ class Table:
         self.node, self.name = node, next(_NAMES)
         self.path = f"/console/ledgers/shop/tables/{self.name}"
         self.document = f"{self.path}/documents/k"
-        self._ask("PUT", f"tables/{self.name}")
+        self._ask("PUT", f"tables/{self.name}", {"fields": ["n INT"]})
         self.first = self.write(n=1)
 
     def _ask(self, method, path, body=None, headers=None):
@@ -67,7 +67,7 @@ class Table:
 
     def empty(self):
         self.drop()
-        self._ask("PUT", f"tables/{self.name}")
+        self._ask("PUT", f"tables/{self.name}", {"fields": ["n INT"]})
 
     def replace(self):
         self.empty()
