@@ -105,15 +105,16 @@ def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
         raise _unreadable(f'Give a value to compare {query.field} with. For the empty text, enter "".')
     is_quoted = len(typed) > 1 and typed[0] == typed[-1] == '"'
     typed = typed[1:-1] if is_quoted else typed
-    operator = _OPERATORS.get(query.comparison)
+    operator, is_text = _OPERATORS.get(query.comparison), is_quoted or kind == NAME
     if operator is None:
         found = _containing(typed, kind)
-    elif kind in (None, "STRING", "ARRAY", "OBJECT", NAME):
-        found = _of_any_type(query.value, typed, operator, is_text=is_quoted or kind == NAME)
-        if operator == "=" and kind not in ("STRING", NAME):
-            found = _or_in_list(found)
-    else:
+    elif kind not in (None, "STRING", "ARRAY", "OBJECT", NAME):
         found = _declared(typed, operator, kind)
+    elif operator == "=":
+        found = _one_of([typed], f"the text “{typed}”") if is_text else _equal_to(query.value, kind)
+        found = found if kind in ("STRING", NAME) else _or_in_list(found)
+    else:
+        found = _bounded(typed, operator, is_text=is_text)
     if query.comparison == "is not":
         return found._replace(
             meaning=f"{query.field} is not {found.meaning}, or has no value", is_negated=True
@@ -159,10 +160,8 @@ def _declared(typed: str, operator: str, kind: str | None) -> Filter:
     return found if _begins_with_day(typed) else found._replace(fixed_value=span.first.isoformat())
 
 
-def _of_any_type(entered: str, typed: str, operator: str, *, is_text: bool) -> Filter:
+def _bounded(typed: str, operator: str, *, is_text: bool) -> Filter:
     """Compare a field that may hold numbers and times as texts. The typed value decides how."""
-    if operator == "=":
-        return _one_of([typed], f"the text “{typed}”") if is_text else _equal_to(entered, typed)
     if not is_text:
         if _begins_with_day(typed):
             return _by_text_of_time(operator, _span(typed))._replace(needs=_TIMES)
@@ -175,15 +174,17 @@ def _of_any_type(entered: str, typed: str, operator: str, *, is_text: bool) -> F
     return Filter(f"{{0}} {operator} CAST(? AS STRING)", [typed], words, _TEXTS)
 
 
-def _equal_to(entered: str, typed: str) -> Filter:
+def _equal_to(entered: str, kind: str | None) -> Filter:
     """Match the text as it was typed, and other spellings of the number, time or truth that it means."""
+    typed = entered.strip()
     texts: list[object] = [*dict.fromkeys([typed, entered])]
     if _begins_with_day(typed):
         with suppress(InvalidTime):  # A name such as 2026-03-31-17 is a text.
             during = _by_text_of_time("=", parse_span(typed))
             return Filter(f"{during.test} OR {{0}} = ?", [*during.parameters, typed], during.meaning)
     if typed.lower() in _TRUTHS:
-        return _one_of([*texts, typed.lower(), _TRUTHS[typed.lower()]], typed.lower())
+        truths = [] if kind == "STRING" else [_TRUTHS[typed.lower()]]
+        return _one_of([*texts, typed.lower(), *truths], typed.lower())
     # Codes such as 0070 and R5 are not amounts.
     number = _number(typed) if _is_plain_figure(typed) else None
     if number is None:
@@ -191,6 +192,8 @@ def _equal_to(entered: str, typed: str) -> Filter:
     spellings = (f"{number:.{places}f}" for places in range(_PLACES_MAX + 1))
     texts += [each for each in spellings if Decimal(each) == number]
     found = _one_of(texts, f"the number {number:f}" + ("" if typed == f"{number:f}" else f" or “{typed}”"))
+    if kind == "STRING":  # An index can find the spellings, but not the result of a cast.
+        return found
     test = f"{found.test} OR {{0}} IS NOT STRING AND {NUMBER} = CAST(? AS DECIMAL)"
     return found._replace(test=test, parameters=[*texts, str(number)])
 

@@ -15,6 +15,7 @@ import msgspec
 from node.api.edge.route import Call
 from node.console.contents import preview
 from node.console.filters import (
+    NAME,
     NUMBER,
     NUMBERS,
     NUMERIC_TYPES,
@@ -42,8 +43,9 @@ CONSOLE_SAMPLED_DOCUMENTS = 200
 NARROWING = "Give a prefix of the keys, or filter by a declared field that has an index"
 
 _METADATA = {"_key": "r.metadata.id", "_written_at": "r.metadata.txTime", "_by": "r.metadata.principal"}
-_METADATA_TYPES = {"_key": "STRING", "_written_at": "TIMESTAMP", "_by": "STRING"}
+_METADATA_TYPES = {"_key": NAME, "_written_at": "TIMESTAMP", "_by": NAME}
 _NAMES_LISTED_MAX = 20
+_QUOTING = ". A value in double quotes is compared as a text."
 
 
 class TableQuery(FilterQuery, kw_only=True, frozen=True):
@@ -124,7 +126,7 @@ class Selection:
                 await whole._check_field(call, api, name, is_closed=is_closed)
         read = read_filter(query, types.get(query.field))
         if read and read.needs:
-            await whole._check_values(call, api, query.field, read.needs, "compared")
+            await whole._check_values(call, api, query.field, read.needs, "compared", _QUOTING)
         return cls(query, types, read, seq, source_time)
 
     @property
@@ -164,7 +166,7 @@ class Selection:
         """Count all matching documents, and sum their chosen field exactly. Raises Refused, Problem."""
         field = self.query.total
         if self.types.get(field) not in NUMERIC_TYPES:
-            await self._check_values(call, api, field, NUMBERS, "totalled")
+            await self._check_values(call, api, field, NUMBERS, "totalled", " or a filter.")
         source, parameters = self._matching(call.names[1])
         number = f"CAST({_path(field)} AS DECIMAL)"
         sums = f"COUNT(*) AS matching, COUNT({number}) AS numbers, CAST(SUM({number}) AS STRING) AS amount"
@@ -197,7 +199,9 @@ class Selection:
         detail = f"No document{among} in {call.names[1]} has the field “{name}”{similar or listed}"
         raise Problem("invalid-parameter", detail, field="field")
 
-    async def _check_values(self, call: Call, api: OwnApi, field: str, needs: Needs, verb: str) -> None:
+    async def _check_values(
+        self, call: Call, api: OwnApi, field: str, needs: Needs, verb: str, advice: str
+    ) -> None:
         """Raise Problem if a matching document has a value in the field that is not what `needs` says."""
         (source, parameters), path = self._matching(call.names[1]), _path(field)
         text = (
@@ -208,7 +212,7 @@ class Selection:
                 f"{field} cannot be {verb}: document “{each.id}” has {preview(each.found).text} in it, "
                 f"which is not {needs.noun}. Correct that document, or leave it out with a prefix of the keys"
             )
-            raise Problem("query-invalid", f"{detail}{' or a filter' if verb == 'totalled' else ''}.")
+            raise Problem("query-invalid", detail + advice)
 
     def _matching(self, table: str) -> tuple[str, list[object]]:
         """FROM and WHERE for the matching documents that are not erased, with their parameters."""

@@ -204,6 +204,10 @@ def test_rows_total_and_file_equal_those_of_a_model(node, monkeypatch, table, se
         ("odd", "_written_at", "at least", "520w", "abc"),
         ("texts", "n", "at least", "€ 20", "a"),
         ("texts", "n", "is", "9.5", "b"),
+        ("texts", "n", "is not", "true", "ab"),
+        ("texts", "n", "is not", "2026-03-31", "ab"),
+        ("texts", "_key", "at least", "2026-03-31", "ab"),
+        ("declared", "paid_at", "contains", "1999", ""),
     ],
 )
 def test_values_of_several_kinds(node, table, field, comparison, value, keys):
@@ -273,6 +277,19 @@ def test_a_selected_file_is_complete_or_refused(node, monkeypatch):
     monkeypatch.setattr("node.console.table_csv.CONSOLE_CSV_SELECTED_MAX", 10)
     get(node, f"{TABLES}/large/csv", 422, sort="n")
     assert len(file_at(node, f"{TABLES}/large/csv")) == 11
+
+
+@pytest.mark.slow
+def test_a_sorted_file_has_documents_that_exceed_one_answer(node):
+    write(node, "PUT", "/tables/heavy")
+    for n in range(10):
+        write(
+            node,
+            "PUT",
+            f"/tables/heavy/documents/k{n}",
+            {"n": -n, **dict.fromkeys("abcdefghi", "x" * 100_000)},
+        )
+    assert [each["n"] for each in file_at(node, f"{TABLES}/heavy/csv?sort=n")] == [*map(str, range(-9, 1))]
 
 
 def test_an_empty_result_has_a_header(node):

@@ -91,7 +91,8 @@ async def test_a_result_has_all_its_columns_also_when_it_is_cosigned(watched):
     page, names = watched.page, [f"c{each}" for each in range(35)]
     await watched.open(f"{LEDGER}/query")
     await page.fill(
-        "#statement", f"SELECT {', '.join(f'amount AS {each}' for each in names)}, fee FROM payments"  # noqa: S608
+        "#statement",
+        f"SELECT {', '.join(f'amount AS {each}' for each in names)}, fee FROM payments",  # noqa: S608
     )
     async with page.expect_navigation():
         await page.get_by_role("button", name="Run").press("Enter")
