@@ -106,6 +106,8 @@ def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
     is_quoted = len(typed) > 1 and typed[0] == typed[-1] == '"'
     typed = typed[1:-1] if is_quoted else typed
     operator, is_text = _OPERATORS.get(query.comparison), is_quoted or kind == NAME
+    if operator is None and kind == "TIMESTAMP" and _begins_with_day(typed):
+        operator = "="  # The page does not spell a time as it is stored.
     if operator is None:
         found = _containing(typed, kind)
     elif kind not in (None, "STRING", "ARRAY", "OBJECT", NAME):

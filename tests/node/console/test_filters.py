@@ -85,6 +85,7 @@ def node(tmp_path_factory):
         }
         fill(served, "odd", odd)
         fill(served, "texts", {"a": {"n": "100.00"}, "b": {"n": "9.50"}}, fields=["n STRING"], closed=True)
+        fill(served, "timed", {"a": {"at": "2026-03-31T17:30:09Z"}, "b": {}}, fields=["at TIMESTAMP"])
         yield served
 
 
@@ -207,7 +208,7 @@ def test_rows_total_and_file_equal_those_of_a_model(node, monkeypatch, table, se
         ("texts", "n", "is not", "true", "ab"),
         ("texts", "n", "is not", "2026-03-31", "ab"),
         ("texts", "_key", "at least", "2026-03-31", "ab"),
-        ("declared", "paid_at", "contains", "1999", ""),
+        ("timed", "at", "contains", "2026-03-31 17:30", "a"),
     ],
 )
 def test_values_of_several_kinds(node, table, field, comparison, value, keys):

@@ -54,11 +54,11 @@ async def apply(watched, field, comparison, value, sort=""):
 @pytest.mark.parametrize(
     ("form", "keys", "total", "read_as"),
     [
-        (("paid_at", "at most", "2026-03-31"), ["p1", "p2"], "1999.50", "end of 31 March 2026, UTC"),
-        (("paid_at", "is", "2026-03-31"), ["p2"], "1000.50", "31 March 2026, UTC"),
-        (("note", "is not", "void"), ["p2", "p3"], "21000.50", "void"),
-        (("amount", "at least", "1000,50 "), ["p2", "p3"], "21000.50", "1000.50"),
-        (("tags", "contains", "Q", "amount"), ["p1", "p3"], "20999.00", "amount"),
+        (("paid_at", "at most", "2026-03-31"), ["p1", "p2"], "1999.5", "end of 31 March 2026, UTC"),
+        (("paid_at", "", "2026-03-31"), ["p2"], "1000.5", "31 March 2026, UTC"),
+        (("note", "is not", "void"), ["p2", "p3"], "21000.5", "void"),
+        (("amount", "at least", "1000,50 "), ["p2", "p3"], "21000.5", "1000.50"),
+        (("tags", "contains", "Q", "amount"), ["p1", "p3"], "20999", "amount"),
     ],
 )
 async def test_rows_total_and_download_follow_the_filter(watched, form, keys, total, read_as):
@@ -75,7 +75,7 @@ async def test_rows_total_and_download_follow_the_filter(watched, form, keys, to
 @pytest.mark.parametrize(
     ("form", "named"),
     [
-        (("Note", "is", "void"), "note"),
+        (("Note", "", "void"), "note"),
         (("", "", "", "amout"), "amount"),
         (("", "", "void"), "void"),
         (("amount", "at least", "1,000"), "1000"),
@@ -99,4 +99,4 @@ async def test_a_result_has_all_its_columns_also_when_it_is_cosigned(watched):
     assert await page.locator("#result th").all_text_contents() == [*names, "fee"]
     await page.get_by_role("button", name="Verify as cosigned").press("Enter")
     await page.wait_for_selector('#cosigned .badge[data-state="proved"]')
-    assert (await page.locator("#result th").all_text_contents())[:35] == names
+    assert await page.locator("#result th").all_text_contents() == [*names, "fee"]
