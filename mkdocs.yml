@@ -130,6 +130,7 @@ nav:
       - reference/settings.md
       - reference/metrics.md
       - reference/python.md
+      - reference/times.md
       - reference/limits.md
       - reference/platforms.md
       - reference/partiql.md

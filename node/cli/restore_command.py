@@ -32,8 +32,8 @@ from stele.cli.confirmation import is_agreed
 from stele.cli.encryption import IdentityFiles
 from stele.cli.exits import UsageError
 from stele.cli.process import EXIT_BY_SIGNAL
+from stele.cli.time_options import restore_point
 from stele.encryption import EncryptionError, Identities
-from stele.format.errors import InvalidTime
 from stele.format.times import format_time, parse_time
 from stele.format.visible import make_visible
 from stele.hardware import HardwareKeyError
@@ -103,8 +103,8 @@ def restore_node(
         The id of a backup, or of a base of the archive, from stele backup list. By default, the newest data
         is restored, unless there are several histories.
     until
-        Restore the state at this time, such as 2027-01-04T12:00:00Z. Lists the later erasures, holds and
-        revocations that this undoes, and asks.
+        Restore the state at the end of this time, such as 2027-01-04T12:00:00Z. Lists the later erasures,
+        holds and revocations that this undoes, and asks.
     yes
         With --until: do not ask.
     add_peers
@@ -119,7 +119,7 @@ def restore_node(
     """
     try:
         check_request(settings, reason)
-        until_us = None if until is None else _parsed(until)
+        until_us = None if until is None else parse_time(restore_point("--until", until))
         with directory.DirectoryLock(settings.data_dir):
             policies = log_key_policies(settings) if log_key_only else _required_policies(policy)
             source = chosen(settings, place, backup, until_us, _warn)
@@ -148,13 +148,6 @@ def restore_node(
         return fail(str(error), EXIT_FAILED)
     print_recovery(settings.node_id, done, add_peers=add_peers)
     return EXIT_OK
-
-
-def _parsed(until: str) -> int:
-    try:
-        return parse_time(until)
-    except InvalidTime as error:
-        raise UsageError(f"--until: {error}") from error
 
 
 def _print(lines: list[str]) -> None:

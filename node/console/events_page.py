@@ -7,22 +7,29 @@ from functools import partial
 from aiohttp import web
 
 from node import limits
-from node.api.edge.route import Call, Routes
+from node.api.edge.route import Call, Content, Routes
 from node.background import on_thread
+from node.config import Config
 from node.console.contents import Documents
 from node.console.erased import erased_between
+from node.console.event_fields import check_field
+from node.console.event_file import EventFile
+from node.console.event_rows import Event, tabulated
 from node.console.event_search import (
     ABOVE_TIMES,
     BELOW_TIMES,
-    Event,
+    NARROWING,
     EventsQuery,
     newest,
     preceding,
-    tabulated,
+    read_search,
 )
-from node.console.own_api import OwnApi
-from node.console.pages import HTML, ROOT, page, show_of_ledger
+from node.console.own_api import OwnApi, Refused
+from node.console.pages import HTML, ROOT, page, path_of, redirect, show_of_ledger
 from node.console.series_page import series_named_by
+from node.console.statements import explained
+from node.console.table_names import table_named
+from node.problems import Problem
 
 ROUTES = Routes("console", ROOT)
 
@@ -32,27 +39,50 @@ ROUTES = Routes("console", ROOT)
 async def show_events(call: Call, query: EventsQuery, api: OwnApi) -> web.Response:
     """List the events of a range of time, newest first."""
     ledger, table = call.names
-    show = partial(show_of_ledger, call, api, "events.html", table=table, query=query)
+    if (name := await table_named(call, api, ledger, table)) != table:
+        return redirect(path_of("ledgers", ledger, "tables", name, "events", **query.kept))
+    show = partial(show_of_ledger, call, api, "events.html", table=table, query=query, mistake=None)
     try:
-        since, until = query.times()
-    except ValueError:
-        return await show(status=400, is_mistake=True)
-    low, high = query.keys()
-    documents, end, erased_count, listed = await newest(call, api, ledger, table, query)
-    columns, events = await on_thread(partial(tabulated, documents, query.field))
+        search = read_search(query)
+        found = await newest(call, api, ledger, table, search, query.before)
+        notes = [*found.notes]
+        if not query.before and search.doubts_field(has_matches=bool(found.documents)):
+            notes += await check_field(call, api, [ledger], table, query.field)
+    except Problem as problem:
+        return await show(status=problem.status, mistake=problem.detail)
+    except Refused as refused:
+        return await show(status=refused.status, mistake=explained(refused, NARROWING))
+    (low, high), end, listed = search.keys(query.before), found.end, found.listed
+    columns, events = await on_thread(partial(tabulated, found.documents, query.field))
     erased = await _erased(call, api, listed, max(low, end), high) if listed and listed.erased else []
     return await show(
-        is_mistake=False,
-        since=since,
-        until=until,
+        search=search,
+        notes=notes,
+        read_seq=found.read_seq,
         columns=columns,
         events=sorted([*events, *(erased or ())], key=lambda event: event.key, reverse=True),
-        erased=erased_count,
+        erased=found.erased,
         unlisted_after=max(low, end) if erased is None else None,
         untimed=await _untimed(call, api, ledger, table) if low else [],
         series=series_named_by(ledger),
         next=end,
     )
+
+
+@ROUTES(
+    "GET",
+    "/ledgers/{ledger}/tables/{table}/events/csv",
+    "The file.",
+    permission="public",
+    content=Content("text/csv"),
+    streams=True,
+)
+@page
+async def get_events_csv(call: Call, query: EventsQuery, api: OwnApi, config: Config) -> web.StreamResponse:
+    """Download the matching events of all pages, newest first."""
+    ledger, table = call.names
+    file = EventFile(call, api, [ledger], table, read_search(query))
+    return await file.send(config, f"{ledger}-{table}", query.field)
 
 
 async def _erased(call: Call, api: OwnApi, listed: Documents, low: str, high: str) -> list[Event] | None:

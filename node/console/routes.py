@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from node.api.edge.route import Route
 from node.console import (
+    activity_file,
     activity_page,
     approval_pages,
     attachments,
@@ -32,6 +33,7 @@ ROUTES: tuple[Route, ...] = (
     *attachments.ROUTES,
     *table_csv.ROUTES,
     *activity_page.ROUTES,
+    *activity_file.ROUTES,
     *block_pages.ROUTES,
     *query_page.ROUTES,
     *approval_pages.ROUTES,

@@ -19,6 +19,7 @@ _POSITION = re.compile(r"^line [0-9]+, column [0-9]+: ")
 
 class Answer(msgspec.Struct, Generic[_Row]):
     rows: list[_Row]
+    read_seq: int
     erased: int = 0
     warnings: list[str] = []
     notices: list[str] = []
@@ -40,10 +41,17 @@ async def ask(
     **query: object,
 ) -> Answer[_Row]:
     """Run a query, by default on the ledger in the path. Raises Refused, Problem."""
+    body = await answered(call, api, text, parameters, ledger=ledger, **query)
+    return msgspec.json.decode(body, type=Answer[kind])  # type: ignore[valid-type]
+
+
+async def answered(
+    call: Call, api: OwnApi, text: str, parameters: Sequence[object], *, ledger: str = "", **query: object
+) -> bytes:
+    """As `ask`, but return the response's body."""
     body = msgspec.json.encode({"statement": text, "parameters": parameters})
     target = address("ledgers", ledger or call.names[0], "query", **query)
-    answered, _ = await api.run_statement(call, target, body, None)
-    return msgspec.json.decode(answered, type=Answer[kind])  # type: ignore[valid-type]
+    return (await api.run_statement(call, target, body, None))[0]
 
 
 def explained(refused: Refused, narrowing: str) -> str:

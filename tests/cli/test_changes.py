@@ -225,6 +225,19 @@ def test_a_ledger_without_a_source_has_no_source_time_and_no_warning(node):
         assert (done.code, done.err) == (0, "")
 
 
+def test_the_consoles_file_has_the_rows_of_the_command(node):
+    node.must("ledger", "create", "fees")
+    node.must("query", "fees", "CREATE TABLE t (fee DECIMAL(20,2), paid TIMESTAMP, n ARRAY)")
+    content = '{"fee":"5.10","paid":"2026-03-31T17:00:00Z","n":[1e21,1e-7,0.1]}'
+    node.must("document", "put", "fees", "t", "k", content, "--context", "user=u-77")
+    for ledger in ("shop", "fees"):
+        printed = node.must("changes", ledger, "--all", "--newest", "-o", "csv").out
+        saved = node.served.send(node.served.admin, "GET", f"/console/ledgers/{ledger}/activity/csv")
+        rows = [row for row in csv.DictReader(io.StringIO(saved.body.decode()[1:])) if row["block"]]
+        assert rows == [*csv.DictReader(io.StringIO(printed))]
+    assert rows[0]["claimed_user"] == "u-77"
+
+
 def test_bounds_are_blocks_days_times_or_durations():
     assert bound_of("17") == 17
     assert bound_of("2026-02-28") == "2026-02-28T00:00:00.000000Z"
@@ -234,7 +247,7 @@ def test_bounds_are_blocks_days_times_or_durations():
     assert abs(ago - timedelta(hours=36)) < timedelta(minutes=1)
     assert ChangeFilter(until=0).statement()[1] == [None, 0]
     assert bound_of("9999-01-01", is_end=True) is None
-    for wrong in ("", "-1", "7y", "2026-02-30", "2026-02-28T01:00:00", "999999999w", "9" * 30):
+    for wrong in ("", "-1", "7y", "2026-02-30", "2026-02-28T01", "999999999w", "9" * 30):
         with pytest.raises(Invalid):
             bound_of(wrong)
 

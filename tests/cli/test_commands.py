@@ -289,10 +289,10 @@ def test_a_ledger_made_anew_under_the_name_of_a_deleted_one_fails_verification(
         assert verified.code == 0, verified.err
 
 
-def test_a_time_without_a_zone_says_so(stele: Stele, ledger: str) -> None:
+def test_a_time_without_a_zone_says_how_it_was_read(stele: Stele, ledger: str) -> None:
     for command in (["get", ledger, "t", "k"], ["list", ledger, "t"]):
         asked = stele("document", *command, "--as-of", "2026-11-23T13:35:31")
-        refused(asked, 1, "lacks its time zone: end it in Z")
+        assert "2026-11-23T13:35:31.999999Z" in asked.err
 
 
 def test_cluster_status(stele: Stele) -> None:

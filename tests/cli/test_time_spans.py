@@ -4,6 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
+from stele.cli.time_options import as_of_time, restore_point
 from stele.common.time_spans import parse_span
 from stele.format.errors import InvalidTime
 
@@ -54,3 +55,20 @@ def test_the_words_of_a_time_mean_that_time(text: str) -> None:
 def test_a_wrong_or_ambiguous_time_is_refused(text: str) -> None:
     with pytest.raises(InvalidTime):
         parse_span(text, NOW)
+
+
+@pytest.mark.parametrize(
+    ("text", "as_of", "restored"),
+    [
+        ("2026-03-31T17:00:09Z", "2026-03-31T17:00:09.000000Z", "2026-03-31T17:00:09.000000Z"),
+        ("2026-03-31 17:00:09.557", "2026-03-31T17:00:09.557999Z", "2026-03-31T17:00:09.557999Z"),
+        ("2026-03-31 17:00 Europe/Berlin", "2026-03-31T15:00:59.999999Z", "2026-03-31T15:00:59.999999Z"),
+        ("2026-03-31", "2026-03-31T00:00:00.000000Z", "2026-03-31T23:59:59.999999Z"),
+    ],
+)
+def test_an_option_means_one_instant(text: str, as_of: str, restored: str) -> None:
+    assert (as_of_time("--as-of", text), restore_point("--until", text)) == (as_of, restored)
+
+
+def test_the_current_minute_is_not_read_as_the_future() -> None:
+    assert datetime.fromisoformat(as_of_time("--as-of", f"{datetime.now(UTC):%F %R}")) <= datetime.now(UTC)

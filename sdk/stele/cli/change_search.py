@@ -8,13 +8,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from itertools import islice
 
-from msgspec.structs import asdict
-
 from stele.cli.output import Item
 from stele.cli.queries import StreamedRows
 from stele.cli.query_progress import QueryProgress
 from stele.client import BlockingLedger, SteleError
-from stele.client.queries.changes import COLUMNS, ChangeFilter, coverage
+from stele.client.queries.changes import ChangeFilter, coverage, listed_row
 from stele.rules.contexts import SOURCE_TABLE
 from stele.wire.acts import ONLY_READABLE
 
@@ -87,7 +85,7 @@ class ChangeSearch:
 
         The limit applies to each of the two kinds separately.
         """
-        rows, count = iter(rows), 0
+        rows, count = map(listed_row, rows), 0
         acts = self._acts()
         for item in heapq.merge(rows, acts, key=lambda each: each["block"], reverse=self._wanted.newest):
             self._act_count += "act" in item
@@ -118,7 +116,7 @@ class ChangeSearch:
                 if self._shows_acts and self._act_count == wanted.limit:
                     self._notes.append(f"--limit leaves out further acts, beginning in block {act.block}")
                     return
-                yield dict.fromkeys(COLUMNS) | asdict(act) | {"recorded": act.time}
+                yield listed_row(act)
             if page.next is None:
                 return
             yield {"block": page.next}  # Lets the rows before this block pass without a further page.

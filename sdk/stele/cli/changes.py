@@ -67,9 +67,9 @@ def changes(
     Parameters
     ----------
     since
-        From this block, date (UTC), time, or duration before now, such as 30m, 12h or 7d. Inclusive.
+        From this block, date, time such as "2026-03-31 17:00" (UTC), or age such as 12h or 7d. Inclusive.
     until
-        Up to this block, date, time or duration. Inclusive: a date includes its whole day.
+        Up to this block, date, time or age. Inclusive: a date includes its whole day.
     table
         Only changes of this table.
     key
@@ -159,7 +159,6 @@ def _readable_name(ledger: BlockingLedger, table: str, *, sees_keys: bool) -> st
 
 
 def _print(rows: Iterable[Item], session: Session, columns: Sequence[str], act_mark: str = "") -> None:
-    rows = map(_with_claimed_user, rows)
     if session.format != "table":
         Printer(session.format).items(rows, columns)
         return
@@ -173,12 +172,6 @@ def _print(rows: Iterable[Item], session: Session, columns: Sequence[str], act_m
         separator = "\n"
     if not separator:
         complain("found nothing in what was searched")
-
-
-def _with_claimed_user(row: Item) -> Item:
-    """Fill in a row's missing `claimed_user` from `user` in the transaction's application context."""
-    user = row["context"].get("user") if isinstance(row["context"], dict) else None
-    return {**row, "claimed_user": user} if row["claimed_user"] is None and isinstance(user, str) else row
 
 
 def _heading(row: Item) -> str:

@@ -224,7 +224,7 @@ class Moment:
     """As of this block."""
 
     as_of: str | None = None
-    """As of this time, such as 2026-11-23T13:35:31Z, the start of a date in UTC, or an age such as 7d."""
+    """As of this time, such as "2026-11-23 13:35" (UTC), the start of a date, or an age such as 7d."""
 
     snapshot: Flag = False
     """Read from any node: faster, but possibly stale."""

@@ -13,6 +13,7 @@ from stele.cli.erasure_lists import advise_repeating
 from stele.cli.exits import complain
 from stele.cli.ledgers import warn_of_single_import
 from stele.cli.progress import TERMINAL
+from stele.cli.time_options import restore_point
 from stele.cli.verification import policy_of, verify_export_file, warn_of_weak_proof
 from stele.format.deprecation import moved
 from stele.journal.importing import Until, import_export
@@ -49,12 +50,12 @@ def import_journal(
     until_seq
         The last block to import.
     until_time
-        Import blocks committed up to this time, such as 2026-12-22T18:00:00Z.
+        Import blocks committed up to the end of this time, such as 2026-12-22T18:00:00Z.
     target_policy
         A trust policy of the cluster that takes the import, for any of its ledgers. With it, the result is
         proved. Without it, a compromised node can import another journal unnoticed.
     """
-    until = Until(until_seq, until_time)
+    until = Until(until_seq, None if until_time is None else restore_point("--until-time", until_time))
     target = replace(session, policy=target_policy, verifier_key=None)
     target.trust()  # Refuse an unreadable policy before the long work.
     export = verify_export_file(file, policy_of(session, session.verifier_key), identity=identity)

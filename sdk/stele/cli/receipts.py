@@ -58,7 +58,7 @@ def get_receipt(
     as_of_seq
         A receipt as of this block instead.
     as_of
-        A receipt as of this time (RFC 3339) instead.
+        A receipt as of this time instead.
     as_of_source_time
         A receipt as of this commit time in PostgreSQL instead, for a mirrored table.
     history

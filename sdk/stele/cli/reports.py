@@ -5,7 +5,6 @@ from __future__ import annotations
 import hashlib
 import shlex
 from collections.abc import Callable, Sequence
-from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -20,6 +19,7 @@ from stele.cli.exits import Exit, InputError, UsageError, complain
 from stele.cli.offline.inputs import read_authorities
 from stele.cli.progress import progress_bar
 from stele.cli.signing_keys import signing_key
+from stele.cli.time_options import span_of
 from stele.cli.verification import except_withheld, warn_of_early_erasures, warn_of_unkept_contexts
 from stele.client import (
     BlockingClient,
@@ -79,7 +79,7 @@ def create_report(
     Parameters
     ----------
     begin
-        First day (2026-01-01) or time (RFC 3339) of the period.
+        First day (2026-01-01) or time of the period.
     end
         End of the period, exclusive; by default now.
     file
@@ -100,7 +100,8 @@ def create_report(
         check_output(stem.with_name(stem.name + suffix), kind)
     authorities = read_authorities(timestamp_ca_file)
     made_at = now()
-    period = Period(_moment(begin), made_at if end is None else _moment(end))
+    end_at = made_at if end is None else time_text(span_of("--end", end).first)
+    period = Period(time_text(span_of("--begin", begin).first), end_at)
     with connection.open(first_use=True) as client:
         _check_period(client, ledger, period, made_at)
         report = _examined(client, ledger, period, made_at, connection, authorities)
@@ -209,15 +210,6 @@ def _check_page(path: Path, sha256: str) -> str:
 
 def _read(path: str) -> bytes:
     return read_exact(path, REPORT_SIZE_BYTES_MAX).encode("utf-8", "surrogateescape")
-
-
-def _moment(text: str) -> str:
-    """Parse a time; a day means its midnight UTC. Raises Invalid."""
-    try:
-        is_day = len(text) == len("2026-01-01") and datetime.strptime(text, "%Y-%m-%d").replace(tzinfo=UTC)
-    except ValueError:
-        is_day = False
-    return time_text(is_day or text)
 
 
 def _check_period(client: BlockingClient, ledger: str, period: Period, made_at: str) -> None:

@@ -10,9 +10,9 @@ from cyclopts import Parameter
 
 from stele.cli.connection import Flag, Moment  # noqa: F401 (cyclopts resolves inherited annotations here)
 from stele.cli.exits import UsageError, complain
+from stele.cli.time_options import as_of_time
 from stele.client import BlockingLedger, Forbidden, Invalid, NotFound
-from stele.client.queries.changes import bound_of, quoted
-from stele.client.times import time_text
+from stele.client.queries.changes import quoted
 from stele.rules.contexts import SOURCE_TABLE
 
 _LAST_BLOCK = "SELECT VALUE c.block FROM changes(NULL, ?) AS c ORDER BY c.block DESC LIMIT 1"
@@ -32,18 +32,18 @@ class SourceMoment(Moment):
         Issues QueryWarning if the tables lagged at `as_of`, unless the node warns with the read itself.
         Raises UsageError, and Invalid if a table is not mirrored or its source has not reached the time.
         """
-        if self.as_of and ":" not in self.as_of and isinstance(start := bound_of(self.as_of), str):
-            complain(f"reading as of {start}")  # A date means its start, as in AS OF TIME.
-            return replace(self, as_of=start).resolved(ledger, tables, node_warns=node_warns)
         if self.as_of_source_time is None:
-            if self.as_of is not None and not node_warns and (self.snapshot or _may_be_mirrored(ledger)):
+            if self.as_of is None:
+                return self
+            time = as_of_time("--as-of", self.as_of)
+            if not node_warns and (self.snapshot or _may_be_mirrored(ledger)):
                 for table in tables:
                     with suppress(NotFound, Forbidden, Invalid):  # The read itself reports these.
-                        self._ask(ledger, f"SELECT 1 FROM {table} AS OF TIME ? LIMIT 0", self.as_of)  # noqa: S608
-            return self
+                        self._ask(ledger, f"SELECT 1 FROM {table} AS OF TIME ? LIMIT 0", time)  # noqa: S608
+            return replace(self, as_of=time)
         if self.as_of is not None or self.as_of_seq is not None:
             raise UsageError("give only one of --as-of, --as-of-seq and --as-of-source-time")
-        time = self.as_of_source_time
+        time = as_of_time("--as-of-source-time", self.as_of_source_time)
         for table in tables:
             self._ask(ledger, f"SELECT 1 FROM {table} AS OF SOURCE TIME ? LIMIT 0", time)  # noqa: S608
         blocks = self._ask(ledger, _LAST_BLOCK, time)
@@ -53,7 +53,7 @@ class SourceMoment(Moment):
         return Moment(as_of_seq=blocks[0], snapshot=self.snapshot)
 
     def _ask(self, ledger: BlockingLedger, statement: str, time: str) -> list[int]:
-        return ledger.query(statement, time_text(time), consistency=self.options()["consistency"])
+        return ledger.query(statement, time, consistency=self.options()["consistency"])
 
 
 NOW = SourceMoment()

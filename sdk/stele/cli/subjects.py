@@ -21,6 +21,7 @@ from stele.cli.queries import value_of
 from stele.cli.series import OfSeries, Periods, hinting_at_series
 from stele.cli.series_erasures import erase_in_periods
 from stele.cli.signing_keys import AUTHOR, Author
+from stele.cli.time_options import span_of
 from stele.cli.verification import policy_of
 from stele.client import (
     BlockingLedger,
@@ -375,7 +376,7 @@ def export_erasures(
     list_file
         The list to write, or to extend.
     since
-        Only erasures after this time, such as that of the oldest backup.
+        Only erasures after the start of this time, such as that of the oldest backup.
     from_seq
         Only erasures from this block on.
     to_seq
@@ -384,6 +385,7 @@ def export_erasures(
         Add no expiries: a restored ledger expires those documents again. A second file, with the list's name
         and .position, lets the next run search only newer blocks.
     """
+    after = None if since is None else span_of("--since", since).first
     position_file = Path(f"{list_file}.position")
     with one_writer(list_file), session.open() as client:
         earlier = read_list(list_file) if list_file.exists() else None
@@ -391,7 +393,7 @@ def export_erasures(
         result = client.ledger(ledger).erasure_list(
             from_seq=from_seq,
             to_seq=to_seq,
-            since=since,
+            since=after,
             extend=earlier,
             expiries=not without_expiries,
             position=position,

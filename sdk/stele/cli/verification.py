@@ -76,7 +76,7 @@ def verify(
     timestamp_ca_file
         PEM file of the authority whose timestamps are accepted (see stele receipt timestamp).
     before
-        The receipt and the signatures that the policy demands must have existed before this time (RFC 3339),
+        The receipt and the signatures that the policy demands must have existed before this time,
         according to its timestamp. Use it when the keys were stolen at that time.
     accept_text_timestamp
         With --before, accept a timestamp that does not cover these signatures, as those of earlier versions.

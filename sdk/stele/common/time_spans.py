@@ -13,7 +13,7 @@ from typing import NamedTuple
 from stele.format.errors import InvalidTime
 from stele.format.times import datetime_of, parse_time
 
-TIME_FORMS = (
+_FORMS = (
     "a date such as 2026-03-31, a time such as 2026-03-31 17:00, or an age such as 7d or 12h. "
     "A zone such as Europe/Berlin or +02:00 may follow a date or time; the default is UTC"
 )
@@ -65,7 +65,22 @@ def parse_span(text: str, now: datetime | None = None) -> Span:
     except InvalidTime:
         raise
     except (ValueError, OverflowError) as error:
-        raise InvalidTime(f"{typed[:64]!r} is not a valid time ({error}). Give {TIME_FORMS}") from None
+        raise InvalidTime(f"{typed[:64]!r} is not a valid time ({error}). Give {_FORMS}") from None
+
+
+def parse_block_or_span(text: str, now: datetime | None = None) -> int | Span:
+    """Parse the number of a block, or a time as `parse_span` does. Raises InvalidTime."""
+    if re.fullmatch("[0-9]{1,15}", text.strip()):
+        return int(text)
+    try:
+        return parse_span(text, now)
+    except InvalidTime as error:
+        raise InvalidTime(f"{error}. The number of a block is also accepted") from None
+
+
+def is_rfc_3339(text: str) -> bool:
+    """Whether a time has its seconds and its offset, and so has only one reading."""
+    return re.fullmatch(_RFC_3339, text) is not None
 
 
 def _ago(count: int, unit: str, now: datetime) -> Span:
@@ -87,12 +102,12 @@ def _in_figures(text: str) -> str:
 def _span(text: str) -> Span:
     found = re.fullmatch(_DAY_AND_CLOCK, text)
     if found is None:
-        raise InvalidTime(f"{text[:64]!r} is not a date or a time. Give {TIME_FORMS}")
+        raise InvalidTime(f"{text[:64]!r} is not a date or a time. Give {_FORMS}")
     day, zone = date.fromisoformat(found["day"]), _zone(found["offset"], found["zone"])
     clock = re.sub("^[0-9]:", r"0\g<0>", found["clock"] or "")
     zone_words = str(zone).removeprefix("UTC") or "UTC"
     words = ", ".join(filter(None, (_day_words(day), clock, zone_words)))
-    if re.fullmatch(_RFC_3339, text):
+    if is_rfc_3339(text):
         instant = datetime_of(parse_time(text))
         return Span(instant, instant, words, day)
     first = datetime.combine(day, _filled(clock, "00:00:00.000000"), zone)
@@ -100,7 +115,7 @@ def _span(text: str) -> Span:
     last = datetime.combine(day, _filled(clock, "23:59:59.999999"), zone).replace(fold=1)
     if clock and first.utcoffset() != last.utcoffset():
         raise InvalidTime(
-            f"the clocks of {zone} skip or repeat {day} {clock}. Give the offset in place of the zone: "
+            f"{day} {clock} occurs twice or never in {zone}. Give the offset in place of the zone: "
             f"{first:%z} before the change, or {last:%z} after it"
         )
     return Span(first.astimezone(UTC), last.astimezone(UTC), words, day, is_day=not clock)
@@ -120,7 +135,7 @@ def _zone(offset: str | None, name: str | None) -> tzinfo:
     try:
         return ZoneInfo(name)
     except (ZoneInfoNotFoundError, ValueError, OSError):
-        raise InvalidTime(f"{name!r} is not a known time zone. Give {TIME_FORMS}") from None
+        raise InvalidTime(f"{name!r} is not a known time zone. Give {_FORMS}") from None
 
 
 def _day_words(day: date) -> str:

@@ -65,7 +65,7 @@ def events(node, token=None, path=EVENTS, **query):
         ({"since": "2026-03-31", "until": "2026-03-31"}, TIMED[1:11]),
         ({"until": "2026-03-31 17:00"}, TIMED[:10]),
         ({"since": "2026-03-31 19:00:59.5 Europe/Berlin", "until": "2998-01-01"}, TIMED[9:12]),
-        ({"since": "2026-04-02", "until": "2026-03-01"}, []),
+        ({"since": "2026-04-02", "until": "2026-04-03"}, []),
     ],
 )
 def test_pages_lead_through_a_range_newest_first(node, monkeypatch, bounds, keys):
@@ -231,7 +231,8 @@ def test_a_search_names_the_periods_that_it_lacks(node, series, late, monkeypatc
 
     lacking = {name for name, state in series if state != "open"}
     assert gaps("/console/series/audit/events") == {"audit", *lacking}
-    assert gaps(SEARCH, field="a?{0}'", value="'") == set()
+    assert gaps(SEARCH, field="action", value="?{0}'") == set()
+    assert "No event" in get(node, SEARCH, status=400, field="a?{0}'", value="'")
     both = {"app-2026-03", "app-2026-04"}
     assert gaps(SEARCH, node.token("outsider", "reader", ledger="app-periods")) == both
     monkeypatch.setattr("node.console.series_events_page.CONSOLE_SERIES_SEARCH_S", -1)

@@ -105,7 +105,7 @@ def test_names_and_values_stay_text(node):
         (ODD, "is", "500", ["cook"]),
         (ODD, "contains", "0%", ["boss"]),
         ("pay", "is", "0.1", ["boss"]),
-        ("pay", "is not", "0.1", ["cook"]),
+        ("pay", "is not", "0.1", ["cook", "temp"]),
         ("pay", "at least", "0.15", ["cook"]),
         ("pay", "is", "' OR ''='", []),
     ):
@@ -120,10 +120,10 @@ def test_values_of_several_types_are_sorted_by_value_and_never_skipped(node):
         assert node.send(node.admin, "PUT", f"/v1/ledgers/mixed{path}", body).status == 201
     table = "/console/ledgers/mixed/tables/t"
     assert followed(node, KEYS, table, sort="n") == [*"cbade"]
-    assert followed(node, KEYS, table, field="n", comparison="is not", value="20") == [*"acd"]
+    assert followed(node, KEYS, table, field="n", comparison="is not", value="20") == [*"acde"]
     at_least = {"field": "n", "comparison": "at least", "value": "15"}
     for query in ({"total": "n"}, at_least, at_least | {"sort": "n"}):
-        assert "document &#39;d&#39;" in get(node, table, status=422, **query)
+        assert "“d”" in get(node, table, status=422, **query)
 
 
 def test_a_row_names_its_writer_and_a_context_cannot_pass_for_a_source(node):
@@ -142,7 +142,7 @@ def test_a_row_names_its_writer_and_a_context_cannot_pass_for_a_source(node):
 def test_the_activity_is_paged_and_shows_only_what_its_reader_may_read(node, monkeypatch):
     activity = f"{LEDGER}/activity"
     assert not re.search("salaries|boss|forget me", get(node, activity, node.clerk))
-    assert followed(node, CHANGES, activity, node.clerk, table="salaries") == []
+    assert not re.search(CHANGES, get(node, activity, node.clerk, status=403, table="salaries"))
     assert followed(node, CHANGES, activity, table="salaries", key="cook") == ["cook?version=0"]
     changed = get(node, activity, by="ada")
     assert re.findall("<(?:del|ins)>&#34;([^&]*)", changed) == [str(AMOUNTS["k00"]), "5.00", "2026-01-01"]
@@ -169,7 +169,7 @@ def test_small_parts_and_pages_lose_no_act(node, monkeypatch, role):
     monkeypatch.setattr("node.limits.CONSOLE_PAGE_ROWS", 5)
     monkeypatch.setattr("node.api.v1.acts.PAGE_BLOCKS_MAX", 3)
     monkeypatch.setattr("node.console.activity_page.CONSOLE_SEARCH_S", 0)
-    monkeypatch.setattr("node.console.activity_page.CONSOLE_CSV_PART_CHANGES", 5)
+    monkeypatch.setattr("node.console.activity_file.CONSOLE_CSV_PART_CHANGES", 5)
     assert followed(node, entry, activity, token) == whole
     assert downloaded(node, LEDGER, token)[: len(whole)] == file[: len(whole)]
     assert re.search('(?s)http-equiv="refresh".*<progress', get(node, activity, token, by="ada"))
@@ -224,7 +224,7 @@ def test_a_ledger_shows_the_troubles_and_gaps_of_its_source(node):
     for token, is_shown in ((node.admin, True), (reader, False)):
         text = get(node, "/console/ledgers/mirror", token)
         assert [each in text for each in facts] == [is_shown] * 3
-    refused = get(node, "/console/ledgers/mirror/tables/a", status=422, sort="w")
+    refused = get(node, "/console/ledgers/mirror/tables/a", status=400, sort="w")
     assert ('role="alert"' in refused, 'name="sort" value="w"' in refused) == (True, True)
 
 

@@ -20,8 +20,8 @@ from stele.cli.offline.cosigned import cosigned_item, finish_rows
 from stele.cli.offline.inputs import read_authorities, read_text
 from stele.cli.offline.report import file_members, receipt_item
 from stele.cli.output import Format, Printer
+from stele.common.time_spans import parse_span
 from stele.format.errors import InvalidTime
-from stele.format.times import format_time, parse_time
 from stele.verify.answer import is_cosigned
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import parse_checkpoint
@@ -176,7 +176,7 @@ def _check_before(report: ReceiptReport, policy: TrustPolicy, demands: Demands) 
             complain("warning: the receipt has no timestamp; --before demands one")
         return
     try:
-        before = datetime.fromisoformat(format_time(parse_time(demands.before)))
+        before = parse_span(demands.before).first
     except InvalidTime as error:
         raise InputError(f"--before: {error}") from error
     if report.existed_at is None or report.existed_at >= before:

@@ -29,10 +29,10 @@ from stele.cli.queries import (
 )
 from stele.cli.query_progress import QueryProgress
 from stele.cli.shell.pager import paged
+from stele.cli.time_options import as_of_time
 from stele.cli.verdicts import at_checkpoint, report_verified
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
 from stele.client.queries.script import Step, check_alone
-from stele.client.times import time_text
 from stele.format.wording import plural
 from stele.query.syntax.tokens import first_word
 from stele.rules.declaration import Declaration
@@ -102,7 +102,9 @@ class Shell:
         self._last_statement = ""
         self.tables = self._active_tables()
         self.commands = {
-            "as-of": Command("[BLOCK | TIME]", "query the past, or the present again", self._set_as_of),
+            "as-of": Command(
+                "[BLOCK | DATE] [TIME] [ZONE]", "query the past, or the present again", self._set_as_of
+            ),
             "d": Command("TABLE", "show the fields and the declaration of a table", self._describe),
             "explain": Command(_STATEMENT, "show what a statement, or the last one, reads", self._explain),
             "help": Command("", "show this list", self._help),
@@ -225,10 +227,11 @@ class Shell:
 
     # Commands.
 
-    def _set_as_of(self, moment: str = "") -> None:
+    def _set_as_of(self, *words: str) -> None:
+        moment = " ".join(words)
         if self.transaction is not None:
             raise UsageError("a transaction reads the present: COMMIT or ROLLBACK it first")
-        self.as_of = int(moment) if moment.isdecimal() else time_text(moment) if moment else None
+        self.as_of = int(moment) if moment.isdecimal() else as_of_time("as-of", moment) if moment else None
 
     def _describe(self, table: str) -> None:
         info = self._ledger.table(table)

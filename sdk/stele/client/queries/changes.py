@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-import re
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from datetime import UTC, datetime, timedelta
+from datetime import UTC, datetime
+from typing import Any
+
+from msgspec.structs import asdict
 
 from stele.client.errors import Invalid
 from stele.client.times import time_text
+from stele.common.time_spans import parse_block_or_span
+from stele.format.errors import InvalidTime
 from stele.format.limits import INTEGER_MAX
 from stele.query.syntax.tokens import PERMISSIVE
-from stele.wire.acts import ActPage
+from stele.wire.acts import Act, ActPage
 
 COLUMNS = (
     *("block", "ordinal", "tx", "time", "time_from", "recorded", "principal", "claimed_user", "context"),
@@ -18,8 +23,6 @@ COLUMNS = (
 )
 
 ACT_COLUMNS = (*COLUMNS, "act", "reason")
-
-_UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days", "w": "weeks"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -111,24 +114,32 @@ def quoted(name: str) -> str:
 
 
 def bound_of(text: str | None, *, is_end: bool = False) -> int | str | None:
-    """Parse a block number, a date, a time, or an age such as 7d. Return a block number or a time.
+    """Parse a block number or a time. Return the block, or the time's first instant; its last with `is_end`.
 
-    A date means the start of that day in UTC, or its last microsecond with `is_end`. An end in the future
-    gives None. Raises Invalid.
+    An end in the future gives None. Raises Invalid.
     """
     if text is None:
         return None
-    if re.fullmatch(r"[0-9]{1,15}", text):
-        return int(text)
-    if duration := re.fullmatch(r"([0-9]{1,9})([smhdw])", text):
-        try:
-            return time_text(datetime.now(UTC) - timedelta(**{_UNITS[duration[2]]: int(duration[1])}))
-        except OverflowError:
-            raise Invalid(f"the duration {text} begins before the year 1") from None
-    if re.fullmatch(r"[0-9]{4}-[0-9]{2}-[0-9]{2}", text):
-        text += "T23:59:59.999999Z" if is_end else "T00:00:00Z"
     try:
-        time = time_text(text)
-    except Invalid as error:
-        raise Invalid(f"{error}; or give a block, a date, or a duration such as 7d or 12h") from error
-    return None if is_end and time > time_text(datetime.now(UTC)) else time
+        bound = parse_block_or_span(text)
+    except InvalidTime as error:
+        raise Invalid(str(error)) from error
+    if isinstance(bound, int):
+        return bound
+    if not is_end:
+        return time_text(bound.first)
+    return None if bound.last > datetime.now(UTC) else time_text(bound.last)
+
+
+def listed_row(entry: Mapping[str, Any] | Act) -> dict[str, Any]:
+    """A row of `changes()` or an act, as a row of `stele changes` and of the console's file."""
+    if isinstance(entry, Act):
+        return dict.fromkeys(COLUMNS) | asdict(entry) | {"recorded": entry.time}
+    claimed = entry["claimed_user"]
+    return {**entry, "claimed_user": user_in(entry["context"]) if claimed is None else claimed}
+
+
+def user_in(context: object) -> str | None:
+    """The end user that a transaction's context names."""
+    user = context.get("user") if isinstance(context, dict) else None
+    return user if isinstance(user, str) else None

@@ -1,0 +1,37 @@
+"""Find the table that a reader has typed into a form, by its name or by an id such as cars@5."""
+
+from __future__ import annotations
+
+from difflib import get_close_matches
+
+from node import limits
+from node.api.edge.route import Call
+from node.console.own_api import OwnApi, Refused
+from node.problems import Problem
+from stele.format.names import is_table_id, split_table_id, table_number
+from stele.wire.ledgers import TableInfo, TableList
+
+
+async def table_named(call: Call, api: OwnApi, ledger: str, typed: str) -> str:
+    """The name of a present or dropped table. Raises Refused, and Problem with a similar name."""
+    name, number = split_table_id(typed)
+    try:
+        found = await api.get(call, "ledgers", ledger, "tables", name or typed, kind=TableInfo)
+    except Refused as refused:
+        if refused.slug not in ("table-unknown", "forbidden"):
+            raise
+        listed = await api.get(call, "ledgers", ledger, "tables", kind=TableList, limit=limits.PAGE_LIMIT_MAX)
+        names = {each.name.lower(): each.name for each in listed.tables}
+        similar = "".join(
+            f" Did you mean {names[each]}?" for each in get_close_matches(name.lower(), names, 1)
+        )
+        among = " on which you have a role" if refused.slug == "forbidden" else ""
+        raise Problem(
+            refused.slug, f"There is no table “{name}”{among}.{similar}", field="table"
+        ) from refused
+    # A smaller number may be that of a dropped table with the same name.
+    if is_table_id(typed) and not (number.isdecimal() and int(number) <= table_number(found.id)):
+        raise Problem(
+            "table-unknown", f"There is no table “{typed}”. Did you mean {found.id}?", field="table"
+        )
+    return name
