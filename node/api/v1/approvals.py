@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Annotated, Literal
 
 import msgspec
@@ -11,7 +10,7 @@ from msgspec import UNSET, Meta, Raw
 
 from node import limits
 from node.access.registry import Registry
-from node.access.roles import Permission, require
+from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies, document_too_large
 from node.api.edge.gate import Gate
@@ -20,19 +19,18 @@ from node.api.edge.route import Call, Routes
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.api.v1.approval_rules import Rules, Since, replaced
+from node.api.v1.approval_views import PERMISSIONS, described, limited_to, may_see, obstacle
 from node.problems import Problem
 from node.service.former_keys import check_former_keys
 from node.service.views import Views
 from node.service.writer import Writer
 from node.upkeep.upgrading import UpgradeIncomplete
-from stele.format.erasure import version_ranges
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.format.signed_write import ApprovalRule
-from stele.format.times import datetime_of, format_time
 from stele.wire.approvals import Approval, ApprovalList
 from stele.wire.transactions import ApprovalState
-from storage.approval_requests import ApprovalRequest, Wanted, demanded, missing, table_of
+from storage.approval_requests import ApprovalRequest, Wanted, table_of
 from storage.commands import (
     ChangeApprovals,
     EndApproval,
@@ -40,7 +38,6 @@ from storage.commands import (
     Operation,
     RequestApproval,
     RequestApprovalOnce,
-    SetApprovals,
     SignApproval,
     Transact,
 )
@@ -52,12 +49,6 @@ APPROVAL_EXPIRES_IN_S_MAX = 90 * 86_400
 
 ROUTES = Routes("approvals", "/v1/ledgers/{ledger}/approvals")
 
-_PERMISSIONS: Mapping[type[Wanted], Permission] = {
-    Transact: "write",
-    Erase: "erase",
-    SetApprovals: "define",
-    ChangeApprovals: "define",
-}
 _Reason = Annotated[str, Meta(min_length=1, max_length=limits.ERASURE_REASON_LENGTH_MAX)]
 _ExpiresIn = Annotated[int, Meta(ge=1, le=APPROVAL_EXPIRES_IN_S_MAX)]
 
@@ -158,7 +149,7 @@ async def post_approval(
             await writer.submit(RequestApprovalOnce(ledger, command, expires_at, query.wanted_ledger))
     except UpgradeIncomplete:  # Still older nodes do not bind signatures to the request.
         await writer.submit(RequestApproval(ledger, command, expires_at, query.wanted_ledger))
-    return answer_struct(_described(writer, ledger, _waiting(writer, ledger, tx)), status=201)
+    return answer_struct(described(writer, ledger, _waiting(writer, ledger, tx)), status=201)
 
 
 def _command(
@@ -200,24 +191,24 @@ def _command(
 async def list_approvals(
     call: Call, query: ReadQuery, views: Views, writer: Writer
 ) -> WholeAnswer[ApprovalList]:
-    """List requests that wait for approvals, for tables that the sender may read."""
+    """List requests that wait for approvals, for tables that the sender may read, and the sender's own."""
     (ledger,) = call.names
     await views.fresh(call.reading(query))
     found, size_bytes = [], 0
     for tx in writer.store.approval_requests(ledger):
         async with views.reads.slice():
             request = writer.store.approval_request(ledger, tx)
-            if request is None or not call.principal.may("read", ledger, table_of(request.wanted)):
+            if request is None or not may_see(call.principal, ledger, request.wanted):
                 continue
-            described = _described(writer, ledger, request)
-        if isinstance(request.wanted, Transact) and described.data is not None:
+            shown = limited_to(call.principal, ledger, described(writer, ledger, request))
+        if isinstance(request.wanted, Transact) and shown.data is not None:
             size_bytes += len(request.wanted.operations[0].payload)
             if size_bytes > limits.PAGE_SIZE_BYTES_MAX:
-                described = msgspec.structs.replace(described, data=None)
-        found.append(_noted(call, described))
+                shown = msgspec.structs.replace(shown, data=None)
+        found.append(_noted(call, shown))
     view = writer.store.view(ledger)
     call.shows(view.ledger_id, view.seq)
-    return answer_struct(ApprovalList(found, view.seq))
+    return answer_struct(ApprovalList(found, view.seq, partial=not call.principal.may("read", ledger)))
 
 
 @ROUTES("GET", "/{tx}", "The request.", permission="verify", problems=("approval-unknown",))
@@ -229,8 +220,11 @@ async def get_approval(call: Call, query: ReadQuery, views: Views, writer: Write
     ledger, tx = call.names
     await views.fresh(call.reading(query))
     request = _waiting(writer, ledger, bytes.fromhex(tx))
-    require(call.principal, "read", ledger, table_of(request.wanted))
-    return answer_struct(_noted(call, _described(writer, ledger, request)))
+    if not may_see(call.principal, ledger, request.wanted):
+        require(call.principal, "read", ledger, table_of(request.wanted))
+    shown = limited_to(call.principal, ledger, described(writer, ledger, request))
+    shown = msgspec.structs.replace(shown, obstacle=obstacle(writer, ledger, request))
+    return answer_struct(_noted(call, shown))
 
 
 @ROUTES(
@@ -276,7 +270,7 @@ async def post_signature(
         # 412 is for conditions in headers. Here, the document was written meanwhile.
         outcome = msgspec.structs.replace(outcome, reason="condition-failed")
     _check_accepted(writer, command, outcome)
-    waiting = _described(writer, ledger, _waiting(writer, ledger, tx))
+    waiting = described(writer, ledger, _waiting(writer, ledger, tx))
     return answer_struct(ApprovalState(id=text, state="waiting", missing=waiting.missing))
 
 
@@ -320,7 +314,7 @@ async def delete_approval(call: Call, query: LedgerQuery, writer: Writer) -> web
 
 def _check_author(gate: Gate, ledger: str, wanted: Wanted) -> None:
     """Raise Problem (forbidden) if the author of a request has lost the permission for it."""
-    table, permission = table_of(wanted), _PERMISSIONS[type(wanted)]
+    table, permission = table_of(wanted), PERMISSIONS[type(wanted)]
     if not gate.allows(wanted.by, permission, ledger, table):
         raise Problem(
             "forbidden",
@@ -356,36 +350,3 @@ def _waiting(writer: Writer, ledger: str, tx: bytes) -> ApprovalRequest:
     elif ended is not None:  # The detail can name a document that this principal may not read.
         detail += ": it has ended without a write, and `stele approval show` says why"
     raise Problem("approval-unknown", detail, tx=tx.hex())
-
-
-def _described(writer: Writer, ledger: str, request: ApprovalRequest) -> Approval:
-    wanted, rules = request.wanted, writer.store.table_rules(ledger, table_of(request.wanted))
-    # `rules` and `versions` are lists, so that they are sent even if empty: the default () is omitted.
-    members: dict[str, object] = {}
-    if isinstance(wanted, SetApprovals):
-        # As it was when the request was made. Once the rules have changed, it is void.
-        members = {"op": "rules", "rules": [*wanted.rules], "since": request.since}
-    elif isinstance(wanted, Erase):
-        versions = [*version_ranges(wanted.versions or ())]
-        members = {"op": "erase", "key": wanted.key, "versions": versions, "reason": wanted.reason}
-    else:
-        (operation,) = wanted.operations
-        members = {"op": operation.op, "key": operation.key, "version": request.version}
-        members |= {"salt": operation.salt.hex()}
-        if operation.op == "put":
-            members["data"] = Raw(operation.payload)
-    return Approval(
-        id=request.id.hex(),
-        table=table_of(wanted),
-        table_id=request.table_id,
-        ledger_id=rules.ledger_id.hex(),
-        by=wanted.by,
-        at=datetime_of(wanted.at),
-        expires=format_time(request.expires_at),
-        nonce=request.nonce,
-        statement=request.statement.decode(),
-        demanded=tuple(demanded(rules.approvals, wanted)),
-        signers=tuple([each.key for each in request.signatures]),
-        missing=missing(rules.approvals, request),
-        **members,  # type: ignore[arg-type]
-    )

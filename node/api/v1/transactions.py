@@ -17,6 +17,7 @@ from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
+from node.api.v1.approval_views import approved_change, refusal_detail
 from node.api.v1.repeats import as_repeat
 from node.api.v1.updates import change_of, new_values
 from node.problems import Problem
@@ -295,11 +296,11 @@ async def get_transaction(
             status="unknown" if found is None else "refused" if isinstance(found, Refused) else "committed",
             seq=found.seq if isinstance(found, Committed) else None,
             reason=found.reason if isinstance(found, Refused) else None,
-            # Details of other refusals may show contents, which this permission does not include.
-            detail=found.detail
-            if isinstance(found, Refused) and found.reason == "approval-refused"
-            else None,
+            detail=refusal_detail(call.principal, ledger, found) if isinstance(found, Refused) else None,
             read_seq=view.seq,
+            approved=approved_change(call.principal, store, ledger, found)
+            if isinstance(found, Committed)
+            else None,
         )
     )
 

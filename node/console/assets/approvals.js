@@ -128,8 +128,14 @@ async function send(what, body) {
     headers: { "Content-Type": "application/json" },
     body: JSON.stringify(body),
   });
-  if (!answer.ok) throw new Error((await answer.json()).detail);
+  if (!answer.ok && !(await hasEnded())) throw new Error((await answer.json()).detail);
   location.reload();
+}
+
+// A signature that is refused can end the request, as under a hold. The page must then show the outcome.
+async function hasEnded() {
+  const answer = await fetch(location.pathname, { redirect: "manual" });
+  return answer.ok && !(await answer.text()).includes('<section id="approval"');
 }
 
 function offerApproval() {

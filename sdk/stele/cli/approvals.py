@@ -225,7 +225,10 @@ def _show_waiting(session: Session, waiting: Approval) -> None:
 def list_requests(ledger: str, /, *, session: Session = SESSION) -> None:
     """List pending requests for approval."""
     with session.open() as client:
-        session.printer().items(client.ledger(ledger).approvals(), REQUEST_COLUMNS)
+        found = client.ledger(ledger).approval_list()
+    session.printer().items(found.approvals, REQUEST_COLUMNS)
+    if found.partial:
+        complain("this list omits the requests of others in tables on which you lack the role reader")
 
 
 @approval_app.command(name="show")

@@ -55,6 +55,9 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
         value = getattr(request, name)
         if value not in (None, ()):
             yield f"{name.ljust(8)}  {value if isinstance(value, str) else _encode(value).decode()}"
+    yield f"signers   {', '.join(each.partition('+')[0] for each in request.signers) or 'nobody yet'}"
+    if request.obstacle:
+        yield f"this cannot be carried out now: {request.obstacle}"
     before: dict[str, Any] = {}
     # Only the signature of a put covers `data`.
     after: dict[str, Any] = (request.data or {}) if request.op == "put" else {}

@@ -64,6 +64,7 @@ from stele.client.files.local_files import File
 from stele.client.ledger import Ledger
 from stele.client.models import (
     Approval,
+    ApprovalList,
     ApprovalRules,
     Change,
     ChangedRevision,
@@ -90,6 +91,7 @@ from stele.format.signed_write import ApprovalRule
 from stele.format.structures import work_out_structures
 from stele.verify.approvals import RequiredSigners
 from stele.wire.access import GrantInfo, TokenInfo, Whoami
+from stele.wire.approvals import ApprovedChange
 from stele.wire.attachments import Attached, Attachment
 from stele.wire.cluster import ClusterStatus, ClusterWarning, MemberInfo, MemberStatus, ZoneStatus
 from stele.wire.journal import Consistency, Inclusion
@@ -110,6 +112,8 @@ __all__ = [
     "ApprovalRule",
     "ApprovalRules",
     "Approval",
+    "ApprovalList",
+    "ApprovedChange",
     "ApprovalState",
     "SignedCheckpoint",
     "CheckpointMemory",

@@ -155,6 +155,7 @@ class BlockingLedger(Bridged):
     request_delete = blocking(Ledger.request_delete)
     request_erasure = blocking(Ledger.request_erasure)
     approvals = blocking(Ledger.approvals)
+    approval_list = blocking(Ledger.approval_list)
     approval = blocking(Ledger.approval)
     approve = blocking(Ledger.approve)
     refuse = blocking(Ledger.refuse)

@@ -136,6 +136,7 @@ class Ledger:
     request_delete = delegate(Approvals.request_delete)
     request_erasure = delegate(Approvals.request_erasure)
     approvals = delegate(Approvals.approvals)
+    approval_list = delegate(Approvals.approval_list)
     approval = delegate(Approvals.approval)
     approve = delegate(Approvals.approve)
     refuse = delegate(Approvals.refuse)

@@ -34,6 +34,9 @@ class Approval(Response, frozen=True):
     some `versions` for a `reason`, or replace the table's approval `rules`. `demanded` lists the rules to
     satisfy, `signers` those who have signed, and `missing` the number of signatures still needed. `nonce`
     binds the signatures to this request. A list of requests omits `data` beyond 8 MiB in total.
+
+    `withheld` names what the sender, who made the request, may not read. `obstacle` is the expiry, hold or
+    retention that keeps the request from being carried out now; only a request fetched by its id has it.
     """
 
     id: Hex32
@@ -57,8 +60,30 @@ class Approval(Response, frozen=True):
     rules: Omitted[_Rules] = ()
     since: Omitted[Count | None] = None
     nonce: Omitted[_Nonce | None] = None
+    withheld: Omitted[tuple[Literal["data", "signers"], ...]] = ()
+    obstacle: Omitted[str | None] = None
 
 
 class ApprovalList(Response, frozen=True):
+    """Requests that wait. `partial`: those of others, in tables that the sender may not read, are omitted."""
+
     approvals: list[Approval]
     read_seq: Always[ReadSeq] = -1
+    partial: Omitted[bool] = False
+
+
+class ApprovedChange(Response, frozen=True):
+    """A committed change that `by` asked for, and that `signers` have signed. It has no contents.
+
+    `versions` are the inclusive ranges that were written or erased. `rules` are a table's new approval rules.
+    """
+
+    op: Literal["put", "delete", "erase", "rules"]
+    table: Name
+    by: str
+    at: Time
+    signers: tuple[str, ...]
+    key: Omitted[str | None] = None
+    versions: Omitted[tuple[tuple[Count, Count], ...]] = ()
+    reason: Omitted[str | None] = None
+    rules: Omitted[_Rules] = ()

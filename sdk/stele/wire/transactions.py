@@ -6,6 +6,7 @@ from typing import Any, Literal
 
 from msgspec import Raw, field
 
+from stele.wire.approvals import ApprovedChange
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
 PROPOSED_ID = "Stele-Proposed-Id"
@@ -62,7 +63,8 @@ class TransactionStatus(Response, frozen=True):
     """The outcome of a transaction.
 
     A request that is `waiting` has `approvals`, and needs `missing` more. `detail` says how a request for
-    approvals ended, if it was refused, withdrawn, or has expired.
+    approvals ended, if it was refused, withdrawn, or has expired. With the permission `audit`, it also names
+    a hold, retention or version that was in the way, and `approved` describes a request that was committed.
     """
 
     tx: Hex32
@@ -73,6 +75,7 @@ class TransactionStatus(Response, frozen=True):
     reason: Omitted[str | None] = None
     detail: Omitted[str | None] = None
     read_seq: Always[ReadSeq] = -1
+    approved: Omitted[ApprovedChange | None] = None
 
 
 class ApprovalState(Response, frozen=True):

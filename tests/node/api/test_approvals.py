@@ -66,8 +66,13 @@ def test_who_may_ask_look_and_approve(node: Guarded) -> None:
     asked = node.send(writer, "POST", approvals, wanted)
     assert asked.status == 201
     one = f"{approvals}/{asked.json['id']}"
-    assert node.send(writer, "GET", approvals).json["approvals"] == []
-    assert node.send(writer, "GET", one).status == 403
+    own = {name: value for name, value in asked.json.items() if name not in ("data", "salt")}
+    own["withheld"] = ["data", "signers"]
+    assert node.send(writer, "GET", approvals).json["approvals"] == [own]
+    assert node.send(writer, "GET", one).json == own
+    colleague = node.token("colleague", "writer")
+    assert node.send(colleague, "GET", approvals).json["approvals"] == []
+    assert node.send(colleague, "GET", one).status == 403
     assert node.send(reader, "GET", approvals).json["approvals"] == [asked.json]
     assert node.send(reader, "GET", one).json == asked.json
     assert node.send(reader, "DELETE", one).slug == "approval-not-yours"

@@ -150,8 +150,12 @@ class Approvals:
         return await self._session.fetch(request, Approval)
 
     async def approvals(self) -> list[Approval]:
-        """List the requests that are waiting for approval, in the tables that the client may read."""
-        return (await self._session.get("/approvals", ApprovalList)).approvals
+        """List requests that wait for approval: the client's own, and those in tables that it may read."""
+        return (await self.approval_list()).approvals
+
+    async def approval_list(self) -> ApprovalList:
+        """Like `approvals`. The result's `partial` says whether the client's roles may hide requests."""
+        return await self._session.get("/approvals", ApprovalList)
 
     async def approval(self, id: str) -> Approval:
         """Fetch an approval request. Once it has ended, the method `transaction` returns its outcome.
@@ -301,7 +305,8 @@ def statement_of(approval: Approval) -> bytes:
         return erasure_statement(ledger, table, key, approval.versions, approval.reason or "", expires, nonce)
     if approval.op == "put" and approval.data is None:
         raise Invalid(
-            f"request {approval.id} lacks its document: get it by its id, and read it before signing"
+            f"request {approval.id} lacks its document: get it by its id with the role reader, and read it "
+            "before signing"
         )
     if not _is_salt(approval.salt or ""):  # A longer one could contain the document.
         raise VerificationFailed(f"the salt of request {approval.id} is not {SALT_SIZE_BYTES} bytes in hex")

@@ -198,7 +198,8 @@ class Journal:
     async def transaction(self, tx: str, *, verify: bool | None = None) -> TransactionStatus:
         """The outcome of a transaction: committed, refused, waiting for approvals, or unknown to the cluster.
 
-        `verify` as for `block`: proves that it was committed. The other outcomes cannot be proved.
+        `verify` as for `block`: proves that it was committed, and omits `approved`, which is not proved. The
+        other outcomes cannot be proved.
         """
         found = await self._session.get(f"/transactions/{path_segment(tx)}", TransactionStatus)
         if found.status == "committed" and self._session.should_verify(verify):
@@ -207,6 +208,7 @@ class Journal:
             block = await self._named_block(found.seq)
             if found.tx != tx or block["header"]["tx"] != tx:
                 raise VerificationFailed(f"transaction {tx} is not in block {found.seq}, as the server says")
+            return msgspec.structs.replace(found, approved=None)
         return found
 
     async def checkpoint(self, *, cosignatures: int | None = None, cosigners: str = "") -> SignedCheckpoint:
