@@ -10,6 +10,7 @@ import msgspec
 from aiohttp import web
 
 from node.api.edge.route import Call, Routes
+from node.config import Config
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, show
 from node.console.series_page import ListedLedger, with_series
@@ -22,10 +23,10 @@ _METRIC = re.compile(rb"^(stele_disk_free_bytes|stele_clock_offset_seconds) (\S+
 
 @ROUTES("GET", "", "A page.", permission="public", content=HTML)
 @page
-async def show_start(call: Call, api: OwnApi) -> web.Response:
+async def show_start(call: Call, api: OwnApi, config: Config) -> web.Response:
     """Show the start page: the cluster's state to operators, and the list of ledgers to other users."""
     is_operator = (await api.principal(call)).may("operate")
-    return await (_cluster_page if is_operator else _ledgers_page)(call, api)
+    return await (_cluster_page(call, api, config) if is_operator else _ledgers_page(call, api))
 
 
 @ROUTES("GET", "/ledgers", "A page.", permission="public", content=HTML)
@@ -37,9 +38,9 @@ async def show_ledgers(call: Call, api: OwnApi) -> web.Response:
 
 @ROUTES("GET", "/cluster", "A page.", permission="public", content=HTML)
 @page
-async def show_cluster(call: Call, api: OwnApi) -> web.Response:
+async def show_cluster(call: Call, api: OwnApi, config: Config) -> web.Response:
     """Show the nodes by zone, their alarms, and the ledgers."""
-    return await _cluster_page(call, api)
+    return await _cluster_page(call, api, config)
 
 
 async def _ledgers_page(call: Call, api: OwnApi) -> web.Response:
@@ -50,7 +51,7 @@ async def _ledgers_page(call: Call, api: OwnApi) -> web.Response:
     return await show(call, api, "ledgers.html", ledgers=ledgers, may_create=may_create)
 
 
-async def _cluster_page(call: Call, api: OwnApi) -> web.Response:
+async def _cluster_page(call: Call, api: OwnApi, config: Config) -> web.Response:
     consistency = "strong"
     try:
         cluster = await api.get(call, "cluster", consistency=consistency)
@@ -69,7 +70,9 @@ async def _cluster_page(call: Call, api: OwnApi) -> web.Response:
         zip(cluster["members"], looks, strict=True), key=lambda pair: (pair[0]["zone"], pair[0]["id"])
     ):
         zones.setdefault(member["zone"], []).append({**member, **look})
-    return await show(call, api, "cluster.html", cluster=cluster, zones=zones, ledgers=ledgers)
+    return await show(
+        call, api, "cluster.html", cluster=cluster, zones=zones, ledgers=ledgers, is_folder=config.is_local
+    )
 
 
 async def _ledgers(call: Call, api: OwnApi, consistency: str) -> list[ListedLedger] | None:

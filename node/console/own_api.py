@@ -108,9 +108,7 @@ class OwnApi:
 
     async def principal(self, call: Call) -> Principal:
         """The signed-in user and their grants, for hiding forbidden links. Raises Refused, Problem."""
-        found: Whoami = await self.get(call, "access", "whoami", kind=Whoami)
-        grants = tuple(Grant(each.role, each.ledger, each.table) for each in found.grants)
-        return Principal(found.principal, grants)
+        return principal_of(await self.get(call, "access", "whoami"))
 
     async def get(self, call: Call, *path: str, kind: Any = Any, **query: object) -> Any:
         """GET a resource, and decode its JSON as `kind`. Raises Refused, Problem.
@@ -244,6 +242,13 @@ class OwnApi:
                 read_certificate(self._config.http_certificate_file).fingerprint(SHA256())
             )
         return self._tls.client_context()
+
+
+def principal_of(whoami: Mapping[str, Any]) -> Principal:
+    """The user and their grants, from the response to GET /v1/access/whoami."""
+    found = msgspec.convert(whoami, Whoami)
+    grants = tuple(Grant(each.role, each.ledger, each.table) for each in found.grants)
+    return Principal(found.principal, grants)
 
 
 def _connector(config: Config) -> aiohttp.BaseConnector:

@@ -16,7 +16,8 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 
 from node.api.edge.route import Call, Content
 from node.background import on_thread
-from node.console.own_api import OwnApi, Refused
+from node.console.cookies import stored_token
+from node.console.own_api import OwnApi, Refused, principal_of
 from node.problems import Problem
 from stele.client.times import time_text
 from stele.format.names import table_name
@@ -84,6 +85,7 @@ _templates = Environment(
     auto_reload=False,
 )
 _templates.globals["path_of"] = path_of
+_templates.globals["principal_of"] = principal_of
 _templates.filters["moment"] = _moment
 _templates.filters["time_text"] = time_text
 _templates.filters["size"] = _size
@@ -150,7 +152,9 @@ def render(template: str, status: int = 200, *, signed: bool = False, **values: 
     try:
         text = _with_visible_characters(pieces, signed)
     except _PageTooLarge:
-        return render("problem.html", HTTPStatus.UNPROCESSABLE_ENTITY, problem=_TOO_LARGE)
+        return render(
+            "problem.html", HTTPStatus.UNPROCESSABLE_ENTITY, problem=_TOO_LARGE, reader=values.get("reader")
+        )
     headers = {**HEADERS, "Content-Type": "text/html; charset=utf-8", "Cache-Control": "no-store"}
     return web.Response(text=text, status=status, headers=headers)
 
@@ -188,7 +192,7 @@ def page(handler: _Handler) -> _Handler:
                 raise  # The server resets the connection, so the browser discards the download.
             if error.slug == "unauthenticated":
                 return redirect(f"{SIGN_IN}?{urlencode({'next': call.raw_path})}")
-            return _problem_page(error)
+            return _problem_page(call, error)
 
     return answer
 
@@ -200,13 +204,15 @@ def problem_page_for(call: Call, problem: Problem) -> web.Response | None:
     path, question_mark, query = call.raw_path.partition("?")
     if problem.slug == "route-unknown" and call.method == "GET" and path.endswith("/"):
         return redirect(path.rstrip("/") + question_mark + query)
-    return _problem_page(problem)
+    return _problem_page(call, problem)
 
 
-def _problem_page(error: Refused | Problem) -> web.Response:
+def _problem_page(call: Call, error: Refused | Problem) -> web.Response:
     title = error.kind.title if isinstance(error, Problem) else error.title
     shown = {"title": title, "detail": error.detail, "slug": error.slug}
-    return render("problem.html", error.status, problem=shown)
+    # The API may be what has failed, so it is not asked for the reader's name.
+    reader = {"access_control": True, "principal": ""} if stored_token(call) else None
+    return render("problem.html", error.status, problem=shown, reader=reader)
 
 
 def redirect(path: str) -> web.Response:

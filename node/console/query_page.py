@@ -99,9 +99,11 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     except (msgspec.DecodeError, RecursionError) as error:
         failed: Any = {"title": "The parameters are not valid JSON values", "detail": str(error), "slug": ""}
         return await show(refused=failed)
-    except Refused as refused:
+    except (Refused, Problem) as refused:
         if refused.slug == "unauthenticated":
             raise
+        if isinstance(refused, Problem) or refused.status >= 500:
+            return await show(refused=_interrupted(refused, asked, _idempotency_key(form_id, asked, body)))
         is_spent = refused.slug in ("idempotency-key-expired", "already-committed")
         return await show(refused=refused, form_id="" if is_spent else form_id)
     took_ms = (perf_counter() - started_s) * 1000
@@ -115,6 +117,14 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
     return await show(
         answer=answer, as_of=as_of, took_ms=took_ms, is_read=is_read, form_id="", written=written
     )
+
+
+def _interrupted(error: Refused | Problem, statement: str, key: str | None) -> dict[str, str]:
+    """The message for a statement that the cluster could not answer. `key` is its idempotency key."""
+    is_known = error.slug == "no-leader" or not may_change(statement)
+    title = "This run failed, and wrote nothing" if is_known else "It is unknown whether this was written"
+    again = "Run it again from this page, unchanged: it is written only once." if key else ""
+    return {"title": title, "detail": f"{error.detail}\n{again}"}
 
 
 def _digest(form_id: str, body: bytes) -> str:
@@ -135,11 +145,18 @@ async def _surroundings(call: Call, api: OwnApi) -> dict[str, Any]:
     """Fetch the query page's template variables. Call it before the query, as the sign-in may expire."""
     (ledger,) = call.names
     reader = await api.get(call, "access", "whoami")
-    tables = await api.get(call, "ledgers", ledger, "tables")
+    consistency = None
+    try:
+        tables = await api.get(call, "ledgers", ledger, "tables")
+    except Refused as refused:
+        if refused.status != 503:
+            raise
+        consistency = "snapshot"  # Without a leader, the editor must still keep its statement.
+        tables = await api.get(call, "ledgers", ledger, "tables", consistency=consistency)
     return {
         "reader": reader,
         "ledger": ledger,
-        "described": await api.get(call, "ledgers", ledger),
+        "described": await api.get(call, "ledgers", ledger, consistency=consistency),
         "tables": [each["name"] for each in tables["tables"] if each["state"] == "active"],
     }
 

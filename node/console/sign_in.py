@@ -18,11 +18,13 @@ from node.console.cookies import TOKEN_LENGTH_MAX, store_token, stored_token
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import FORM, HTML, ROOT, SIGN_IN, check_own_form, page, redirect, render
 from node.problems import Problem
+from stele.wire.problem_rules import EXPIRED_RULE
 
 ROUTES = Routes("console", ROOT)
 
 _FOLLOWING_LENGTH_MAX = 2_000
 """The longest URL to return to after sign-in. It must fit into the sign-in cookie."""
+_NOT_ACCEPTED = "This token is incomplete, revoked, or from another cluster."
 
 
 class SignInQuery(Query, kw_only=True, frozen=True):
@@ -58,7 +60,12 @@ async def sign_in(call: Call, api: OwnApi, bodies: Bodies, config: Config) -> we
             raise Problem("unauthenticated", "this is not an API token")
         _check_length(token)
         await api.check_token(call, token)
-    except (Refused, Problem) as refused:
+    except Refused as refused:
+        # The API's own text is for programs, and names an HTTP header.
+        is_unknown = refused.slug == "unauthenticated" and refused.problem.rule != EXPIRED_RULE
+        shown = Problem("unauthenticated", _NOT_ACCEPTED) if is_unknown else refused
+        return _sign_in_page(config, following, 401, shown)
+    except Problem as refused:
         return _sign_in_page(config, following, 401, refused)
     answer = redirect(following)
     store_token(answer, token, call.header("Origin") or "")

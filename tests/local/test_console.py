@@ -189,3 +189,9 @@ def test_a_mistyped_folder_is_not_created(books):
 def test_a_cluster_has_its_console_on_each_node():
     printed = command("console", "--endpoints", "127.0.0.1:1,https://127.0.0.1:2")
     assert printed.out.split() == ["http://127.0.0.1:1/console", "https://127.0.0.1:2/console"]
+
+
+def test_a_folder_has_no_address_and_no_zones_to_lose(served):
+    status, text = ask(served, f"{served.prefix}/console/cluster")
+    assert status == 200
+    assert not any(each in text for each in ("local.invalid", "must not fail", "voters: if it fails"))

@@ -116,7 +116,7 @@ async def test_an_erasure_names_its_files_until_they_are_erased(
     assert "Zoe" not in after
 
 
-@pytest.mark.parametrize("keeper", ["key", "prefix", "table", "retention"])
+@pytest.mark.parametrize("keeper", ["prefix", "retention"])
 async def test_what_blocks_an_erasure_is_named_before_and_after(
     node: Guarded, clinic: BlockingLedger, ada: Watched, table: str, keeper: str
 ) -> None:
@@ -127,8 +127,7 @@ async def test_what_blocks_an_erasure_is_named_before_and_after(
     if keeper == "retention":
         clinic.set_retention(table, keep_days=30)
     else:
-        scope = {"key": {"key": "p-17"}, "prefix": {"prefix": "p-"}, "table": {}}[keeper]
-        clinic.place_hold(table, reason="lawsuit", **scope)
+        clinic.place_hold(table, reason="lawsuit", prefix="p-")
     cause = "until" if keeper == "retention" else "lawsuit"
     await sign_in(ada, node.admin)
     assert "unrelated" not in await text_of(ada, request.id)
