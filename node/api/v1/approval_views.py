@@ -9,6 +9,7 @@ from msgspec import UNSET, Raw
 
 from node.access.roles import Permission, Principal
 from node.service.writer import Writer
+from stele.format.block import parse_header
 from stele.format.erasure import version_ranges
 from stele.format.names import table_name
 from stele.format.times import datetime_of, format_time
@@ -144,7 +145,7 @@ def approved_change(
     return ApprovedChange(
         table=table,
         by=info.by,
-        at=datetime_of(made.at),
+        at=datetime_of(parse_header(block.header).at_us),
         signers=tuple([each.key for each in signed.signatures]),
         reason=None if info.erasure is UNSET else info.erasure.reason,
         **members,  # type: ignore[arg-type]

@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.client import BlockingClient, Conflict
+from stele.client import ApprovalRule, BlockingClient, Conflict
 from stele.format.note import SigningKey
 from stele.format.signing import sign_statement
 from tests.format.test_signed_write import Passkey
@@ -225,3 +225,24 @@ def test_a_request_to_remove_all_rules_shows_the_empty_list(node: Guarded) -> No
     shown = node.send(node.admin, "POST", f"{BASE}/approvals", {"wanted": wanted}).json
     assert shown["rules"] == []
     assert not shown.keys() & {"key", "version", "salt", "data", "versions", "reason"}
+
+
+def test_the_status_of_a_block_describes_only_an_approved_change(node: Guarded) -> None:
+    with BlockingClient(node.url, token=node.admin) as client:
+        client.create_ledger("kinds")
+        ledger = client.ledger("kinds")
+        for table in ("t", "dropped"):
+            ledger.create_table(table)
+            ledger.attach(table, "k", b"bytes", name="file", data={})
+        ledger.erase("dropped", "k", "all", reason="asked for")
+        ledger.drop_table("dropped")
+        ledger.set_approval_rules("t", [ApprovalRule("delete", 1, (ADA.verifier_key(),))])
+        ledger.place_hold("t", reason="case 17")
+        seq = ledger.approve(ledger.request_delete("t", "k"), ADA).seq
+        for block in node.send(node.admin, "GET", "/v1/ledgers/kinds/blocks").json["blocks"]:
+            header = block["header"]
+            found = node.send(node.admin, "GET", f"/v1/ledgers/kinds/transactions/{header['tx']}")
+            assert found.status == 200
+            approved = {"op": "delete", "table": "t", "key": "k", "versions": [[1, 1]], "by": "admin"}
+            approved |= {"at": header["at"], "signers": [ADA.verifier_key()]}
+            assert found.json.get("approved") == (approved if header["seq"] == seq else None)
