@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import UTC, date, datetime
 from decimal import Decimal
 from difflib import get_close_matches
 from typing import Annotated, Literal
@@ -230,46 +228,3 @@ class Selection:
 
 def _path(field: str) -> str:
     return _METADATA.get(field) or f"r.data.{quoted(field)}"
-
-
-_OPERATORS = {"is": "=", "is not": "<>", "at least": ">=", "at most": "<=", "contains": "LIKE"}
-_is_number = re.compile(r"-?[0-9]+(\.[0-9]+)?").fullmatch
-
-
-def condition_of(query: FilterQuery, kind: str | None) -> tuple[str, str]:
-    """Translate a filter to (WHERE condition with {0} for the field, value for every `?`). Raises Problem."""
-    operator, value = _OPERATORS[query.comparison], query.value
-    if operator == "LIKE":
-        return "LOWER(CAST({0} AS STRING)) LIKE LOWER(?) ESCAPE '!'", f"%{like_pattern(value)}%"
-    cast = "DECIMAL" if _is_number(value) else "BOOL" if value in ("true", "false") else None
-    if kind is None and operator in ("=", "<>"):
-        # An undeclared field may have the value as a text, too. Values of other types differ from it.
-        readings = ["?", f"CAST(? AS {cast})"] if cast else ["?"]
-        is_equal = " OR ".join(f"{{0}} IS NOT DISTINCT FROM {each}" for each in readings)
-        return f"({is_equal})" if operator == "=" else f"({{0}} IS NOT NULL AND NOT ({is_equal}))", value
-    if kind is None and cast:
-        return f"CAST({{0}} AS {cast}) {operator} CAST(? AS {cast})", value
-    if kind in (None, "STRING"):
-        return f"{{0}} {operator} ?", value
-    try:
-        return f"{{0}} {operator} CAST(? AS {'DECIMAL' if kind == 'INT' else kind})", _typed(value, kind)
-    except (ValueError, OverflowError) as error:
-        detail = f"“{value}” cannot be compared with {query.field}, which has the type {kind}."
-        raise Problem("invalid-parameter", detail, field="value") from error
-
-
-def _typed(text: str, kind: str | None) -> str:
-    """Validate and normalize a filter's value for a CAST to the type `kind`.
-
-    Raises ValueError for an invalid value, so that the message can name the form's field.
-    """
-    text = text.strip()
-    if kind == "DATE":
-        return date.fromisoformat(text).isoformat()
-    if kind == "TIMESTAMP":
-        moment = datetime.fromisoformat(text)
-        return moment.replace(tzinfo=moment.tzinfo or UTC).isoformat()
-    is_figure = kind in ("INT", "DECIMAL", "FLOAT") and _is_number(text)
-    if is_figure or (kind == "BOOL" and text in ("true", "false")):
-        return text
-    raise ValueError(text)

@@ -1,5 +1,6 @@
 """A table's filter, order, total and download: against a model, and for input that needs a message."""
 
+import asyncio
 import csv
 import html
 import io
@@ -11,6 +12,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from node.console.selection import Selection
 from node.console.statements import Answer
 from tests.node.served import ServedNode
 
@@ -291,6 +293,22 @@ def test_a_sorted_file_has_documents_that_exceed_one_answer(node):
             {"n": -n, **dict.fromkeys("abcdefghi", "x" * 100_000)},
         )
     assert [each["n"] for each in file_at(node, f"{TABLES}/heavy/csv?sort=n")] == [*map(str, range(-9, 1))]
+
+
+def test_an_erasure_fails_a_download_and_the_next_is_whole(node, monkeypatch):
+    fill(node, "people", {"a": {"n": 2}, "b": {"n": 1}})
+    path, page = download_link(get(node, f"{TABLES}/people", sort="n")), Selection.page
+
+    async def then_erase(*arguments):
+        found = await page(*arguments)
+        erasure = {"table": "people", "key": "b", "versions": "all", "reason": "asked for"}
+        await asyncio.to_thread(write, node, "POST", "/erasures", erasure)
+        return found
+
+    with monkeypatch.context() as patched:
+        patched.setattr(Selection, "page", then_erase)
+        get(node, path, 410)
+    assert [each["_key"] for each in file_at(node, path)] == ["a"]
 
 
 def test_an_empty_result_has_a_header(node):

@@ -1,5 +1,6 @@
 """The pages of a ledger that mirrors PostgreSQL, after an outage of its source."""
 
+import csv
 from datetime import UTC, datetime
 from urllib.parse import urlencode
 
@@ -42,6 +43,8 @@ async def test_pages_lead_with_the_commit_and_the_claimed_user(outage, node):  #
             assert all(each in text for each in ("PostgreSQL's commit", "claimed user", "ada")), path
         assert await watched.page.inner_text(".total strong") == "15"
         assert await watched.page.locator("[role=alert]").count() == 0
+        _, file = await watched.download("text=Download CSV")
+        assert sum(int(row["v"]) for row in csv.DictReader(file.decode("utf-8-sig").splitlines())) == 15
         await shown(then)
         assert await watched.page.inner_text(".total strong") == "6"
         assert await watched.page.locator("[role=alert]").count() == 1
