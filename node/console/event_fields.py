@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from difflib import get_close_matches
 from itertools import product
+from time import monotonic
 
 import msgspec
 
@@ -40,21 +41,31 @@ async def check_field(call: Call, api: OwnApi, ledgers: Sequence[str], table: st
 
     Returns a note if the table is too large to tell.
     """
+    is_present = await _is_present(call, api, ledgers, table, field)
+    if is_present or not (names := await _sampled_names(call, api, ledgers, table)):
+        return []
+    similar = _suggestion(field, names)
+    if is_present is None:
+        return [f"A short search has found no event with the field “{field}”. Check its spelling.{similar}"]
+    raise Problem("invalid-parameter", f"No event has the field “{field}”.{similar}", field="field")
+
+
+async def _is_present(call: Call, api: OwnApi, ledgers: Sequence[str], table: str, field: str) -> bool | None:
+    """Whether any event has the field; None if the time is over first."""
     present = " OR ".join(f"{each} IS NOT MISSING" for each in spellings(field))
     text = f"{PERMISSIVE}SELECT VALUE 1 FROM {quoted(COMMITTED + table)} AS r WHERE {present} LIMIT 1"  # noqa: S608
-    try:
-        for ledger in ledgers:
+    deadline_s = monotonic() + CONSOLE_FIELD_SEARCH_S
+    for ledger in ledgers:
+        if monotonic() > deadline_s:
+            return None
+        try:
             if (await ask(call, api, int, text, [], ledger=ledger, timeout_s=CONSOLE_FIELD_SEARCH_S)).rows:
-                return []
-    except Refused as refused:
-        if refused.slug != "query-too-large":
-            raise
-        similar = _suggestion(field, await _sampled_names(call, api, ledgers, table))
-        return [f"A short search has found no event with the field “{field}”. Check its spelling.{similar}"]
-    if names := await _sampled_names(call, api, ledgers, table):
-        detail = f"No event has the field “{field}”.{_suggestion(field, names)}"
-        raise Problem("invalid-parameter", detail, field="field")
-    return []
+                return True
+        except Refused as refused:
+            if refused.slug != "query-too-large":
+                raise
+            return None
+    return False
 
 
 async def _sampled_names(call: Call, api: OwnApi, ledgers: Sequence[str], table: str) -> list[str]:

@@ -47,8 +47,9 @@ class EventSearch(NamedTuple):
 
     @property
     def meaning(self) -> str:
-        words = " ".join(filter(None, ["Events", self.times.words]))
-        return f"{words} with this filter: {self.filter.meaning}" if self.filter else words
+        parts = [self.times.words, self.filter and f"with this filter: {self.filter.meaning}"]
+        words = ", ".join(filter(None, parts))
+        return f"Events {words}" if words else "All events with a time"
 
     def keys(self, before: str) -> tuple[str, str]:
         """The range of keys (low, high) below `before`, if given; `high` is exclusive."""
@@ -60,7 +61,7 @@ class EventSearch(NamedTuple):
 
     def statement(self, table: str, before: str, count: int) -> tuple[str, list[object]]:
         """The query for the newest `count` matches below the key `before`, and its parameters."""
-        condition, values = self.filter.where(self.paths) if self.filter else ("TRUE", [])
+        condition, values = self._condition()
         hint = self.filter.hint if self.filter else ""
         text = (
             f'{hint}SELECT r.metadata.id AS "key", r.metadata.version, r.data '  # noqa: S608
@@ -68,6 +69,16 @@ class EventSearch(NamedTuple):
             f"AND r.erased IS MISSING AND {condition} ORDER BY r.metadata.id DESC LIMIT {count}"
         )
         return text, [*self.keys(before), *values]
+
+    def _condition(self) -> tuple[str, list[object]]:
+        if self.filter is None:
+            return "TRUE", []
+        if self.filter.needs is None:
+            return self.filter.where(self.paths)
+        # The statement fails at a value of another type. It must not fail where `a` of `a.b` is a text.
+        tests = {path: self.filter.where([path]) for path in self.paths}
+        either = " OR ".join(f"{path} IS NOT MISSING AND {test}" for path, (test, _) in tests.items())
+        return f"({either})", [value for _, values in tests.values() for value in values]
 
     def doubts_field(self, *, has_matches: bool) -> bool:
         """Whether the result leaves open that any event has the filter's field."""

@@ -25,7 +25,7 @@ from node.console.event_search import (
     read_search,
 )
 from node.console.own_api import OwnApi, Refused
-from node.console.pages import HTML, ROOT, page, path_of, redirect, show_of_ledger
+from node.console.pages import HTML, ROOT, page, show_of_ledger
 from node.console.series_page import series_named_by
 from node.console.statements import explained
 from node.console.table_names import table_named
@@ -39,8 +39,7 @@ ROUTES = Routes("console", ROOT)
 async def show_events(call: Call, query: EventsQuery, api: OwnApi) -> web.Response:
     """List the events of a range of time, newest first."""
     ledger, table = call.names
-    if (name := await table_named(call, api, ledger, table)) != table:
-        return redirect(path_of("ledgers", ledger, "tables", name, "events", **query.kept))
+    await table_named(call, api, ledger, table)
     show = partial(show_of_ledger, call, api, "events.html", table=table, query=query, mistake=None)
     try:
         search = read_search(query)

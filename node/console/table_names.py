@@ -18,7 +18,7 @@ async def table_named(call: Call, api: OwnApi, ledger: str, typed: str) -> str:
     try:
         found = await api.get(call, "ledgers", ledger, "tables", name or typed, kind=TableInfo)
     except Refused as refused:
-        if refused.slug not in ("table-unknown", "forbidden"):
+        if refused.slug not in ("table-unknown", "forbidden", "route-unknown"):  # The last is for "..".
             raise
         listed = await api.get(call, "ledgers", ledger, "tables", kind=TableList, limit=limits.PAGE_LIMIT_MAX)
         names = {each.name.lower(): each.name for each in listed.tables}

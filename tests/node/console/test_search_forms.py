@@ -25,7 +25,7 @@ ACTIVITY, EVENTS, SERIES = (
 _random = random.Random(1)
 LOGGED = {
     f"2026-03-{30 + n // 12}T{n % 12 * 2:02}:00:09.557123Z-a": {
-        "account": {"id": n % 3},
+        "account": {"id": n % 3} if n % 5 else "closed",
         "tags": _random.sample(["a", "b", "ab"], n % 3),
         **({"note": _random.choice(["void", "=ok"])} if n % 4 == 0 else {}),
     }
@@ -70,7 +70,7 @@ def alert(text):
         ("tags", "contains", "A", lambda event: "a" in "".join(event["tags"])),
         ("note", "is not", "void", lambda event: event.get("note") != "void"),
         ("note", "is", "other", lambda event: False),
-        ("account.id", "at least", "1 ", lambda event: event["account"]["id"] >= 1),
+        ("account.id", "at least", "1 ", lambda event: event["account"] in ({"id": 1}, {"id": 2})),
     ],
 )
 def test_pages_and_file_of_events_equal_a_model(node, monkeypatch, path, field, comparison, value, model):
