@@ -44,6 +44,7 @@ export class Badge {
   // The receipt of a new check.
   async receipt() {
     const { receipt, error } = await this.check();
+    if (error instanceof Changed) queue(watched);
     if (error) throw error;
     try {
       return await receipt();
@@ -77,7 +78,8 @@ export class Badge {
     this.isFinal ||= state !== "unknown";
     // The console comes with the node, so that is the client to upgrade.
     const text = error instanceof NewerFormat ? error.message.replace("the client", "this node") : error.message;
-    this.#show(state, [...lines, [text, state === "stale" ? "changed" : "fails"]]);
+    // After a change, the checks that held are about other content than the page's.
+    this.#show(state, state === "stale" ? [[text, "changed"]] : [...lines, [text, "fails"]]);
   }
 
   // Keeps the summary's element, which may have the focus.

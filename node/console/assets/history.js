@@ -42,16 +42,16 @@ async function provedHistory(badge, context, query, told) {
 // Throws Changed for a proved write or erasure since the page was made, unless a revision that it left alone is wrong.
 async function checkUnchanged(section, facts, answer, context) {
   const isLater = (fact) => fact?.seq > context.readSeq || fact?.erasedBy > context.readSeq;
-  const changed = new Set(facts.filter(isLater));
-  // The history only states that a context is erased.
-  for (const fact of facts.filter((_, at) => answer.revisions[at].context_erased > context.readSeq)) {
-    if (await isErasedSince(context, { table: CONTEXTS_TABLE, key: fact.tx, version: 0 })) changed.add(fact);
+  const lackContext = facts.filter((_, at) => answer.revisions[at].context_erased > context.readSeq);
+  if (!facts.some(isLater)) {
+    // The history only states that a context is erased. Not every reader may have the proof of that.
+    if (!lackContext.length) return;
+    if (!(await isErasedSince(context, { table: CONTEXTS_TABLE, key: lackContext[0].tx, version: 0 }))) return;
   }
-  if (!changed.size) return;
   for (const item of section.querySelectorAll(".history > li")) {
     const at = facts.findIndex((fact) => item.querySelector("[data-part=version]")?.textContent === `Version ${fact.version}`);
     const [fact, previous] = [facts[at], facts[at + 1]];
-    const isComparable = fact && (previous || fact.version === 0) && !changed.has(fact) && !isLater(previous);
+    const isComparable = fact && (previous || fact.version === 0) && !lackContext.includes(fact) && ![fact, previous].some(isLater);
     if (isComparable) compareRevision(item, fact, previous);
   }
   throw new Changed("the history has changed since this page was made: load it again");

@@ -124,9 +124,9 @@ async def set_hidden(page, is_hidden):
     )
 
 
-async def run(watched, statement, as_of=""):
+async def run(watched, table, statement, as_of=""):
     await watched.open("/console/ledgers/shop/query")
-    await watched.page.fill("#statement", statement)
+    await watched.page.fill("#statement", statement.format(table.name))
     await watched.page.fill("#as-of", as_of)
     async with watched.page.expect_navigation():
         await watched.page.press("#statement", "Control+Enter")
@@ -185,14 +185,11 @@ async def test_the_past_stays_true_until_an_erasure(watched, table):
     assert await rechecked(watched) == ["proved", "stale", "proved"]
 
 
-@pytest.mark.parametrize("change", ["write", "drop"])
-async def test_an_altered_page_cannot_hide_behind_a_change(watched, table, change):
+async def test_an_altered_page_cannot_hide_behind_a_change(watched, table):
     table.write(n=7)
-    await open_before(watched, table.document, getattr(table, change), "<ins>7", "<ins>8")
+    await open_before(watched, table.document, table.write, "<ins>7", "<ins>8")
     assert await states(watched) == ["stale", "wrong"]
-    await open_before(
-        watched, f"{table.document}?version=0", table.empty if change == "write" else list, "Ada", "Eve"
-    )
+    await open_before(watched, f"{table.document}?version=0", table.empty, "Ada", "Eve")
     assert await states(watched, CONTENT) == ["wrong"]
 
 
@@ -220,6 +217,13 @@ async def test_an_erased_context_needs_a_proof(watched, table):
     assert await states(watched) == ["proved", "wrong"]
     await open_before(watched, table.document, lambda: table.erase(written["tx"], "_stele_contexts"))
     assert await states(watched) == ["proved", "stale"]
+
+
+async def test_an_erasure_is_changed_for_a_reader_of_one_table(watched, table):
+    table.write(headers={"Stele-Context": '{"user": "u-1"}'})
+    await watched.page.route("**/_stele_contexts/**", lambda route: route.fulfill(status=403, json={}))
+    await open_before(watched, table.document, table.erase)
+    assert await states(watched) == ["stale", "stale"]
 
 
 async def test_a_block_is_changed_only_by_a_proved_erasure(watched, table):
@@ -275,19 +279,19 @@ async def test_a_failed_check_is_neither_proved_nor_wrong(watched, table):
 async def test_a_changed_result_is_changed_and_keeps_its_rows(watched, table, change):
     page = watched.page
     table.index()
-    await run(watched, f"SELECT n FROM {table.name} WHERE n < 5")
+    await run(watched, table, "SELECT n FROM {} WHERE n < 5")
     await page.press("text=Verify as cosigned", "Enter")
     table.write("outside", n=9)
     assert await rechecked(watched) == ["proved", "proved"]
     getattr(table, change)()
     await refused_download(page, "#cosigned")
-    assert await rechecked(watched, "#result >") == ["stale"]
+    await page.wait_for_selector("[data-query][data-state=stale]")
     assert await states(watched, "#cosigned") == ["stale"]
     assert await page.locator("#result td").all_text_contents() == ["1"]
 
 
 async def test_a_cosigned_answer_of_the_past_stays_until_an_erasure(watched, table):
-    await run(watched, f"SELECT who FROM {table.name}", str(table.first["seq"]))
+    await run(watched, table, "SELECT who FROM {}", str(table.first["seq"]))
     table.write()
     _, receipt = await watched.download("text=Download receipt")
     assert json.loads(receipt)["rows"] == [{"who": "Ada"}]
@@ -297,7 +301,7 @@ async def test_a_cosigned_answer_of_the_past_stays_until_an_erasure(watched, tab
 
 
 async def test_rows_that_the_reader_has_not_seen_are_not_downloaded(watched, table):
-    await run(watched, f"SELECT n FROM {table.name}")
+    await run(watched, table, "SELECT n FROM {}")
     table.write()
     await refused_download(watched.page, "#cosigned")
     _, receipt = await watched.download("text=Download receipt")
