@@ -9,7 +9,7 @@ from node.problems import Problem
 from stele.common.time_spans import Span
 from stele.format.errors import InvalidTime
 
-_Bound = TypeVar("_Bound", Span, int | Span)
+_Bound = TypeVar("_Bound", bound=int | Span)
 
 
 class TimeRange(NamedTuple, Generic[_Bound]):
