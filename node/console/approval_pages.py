@@ -69,7 +69,7 @@ async def _outcome_page(call: Call, api: OwnApi) -> web.Response:
     over: TransactionStatus = await api.get(
         call, "ledgers", ledger, "transactions", tx, kind=TransactionStatus
     )
-    change, kind = over.approved, CATALOGUE.get(over.reason or "")
+    change = over.approved
     written = await _written(call, api, change, over.seq) if change and change.op == "put" else None
     return await show_of_ledger(
         call,
@@ -77,13 +77,20 @@ async def _outcome_page(call: Call, api: OwnApi) -> web.Response:
         "approval_over.html",
         over=over,
         change=change,
-        why=over.detail or (kind.title if kind else over.reason),
+        why=over.detail or _cause(over.reason or ""),
         content=laid_out(written.data) if isinstance(written, Document) else None,
         missing=written if isinstance(written, Refused) else None,
         protection=await protection_of(call, api, change.table, change.key)
         if change and change.key
         else None,
     )
+
+
+def _cause(reason: str) -> str:
+    """Describe a refusal whose details the reader may not see."""
+    if reason == "version-mismatch":
+        return "its document or rules were changed or erased first"
+    return CATALOGUE[reason].title if reason in CATALOGUE else reason
 
 
 async def _written(call: Call, api: OwnApi, put: ApprovedChange, seq: int | None) -> Document | Refused:

@@ -31,7 +31,7 @@ PERMISSIONS: Mapping[type[Wanted], Permission] = {
 }
 """What the author of a request needs on its table."""
 
-_WITHOUT_CONTENTS = ("held", "retained", "already-erased", "version-mismatch")
+_WITHOUT_CONTENTS = ("held", "retained", "already-erased")
 """The refusals whose details name only what blocks show: keys, versions, times and holds."""
 
 

@@ -64,7 +64,7 @@ class TransactionStatus(Response, frozen=True):
 
     A request that is `waiting` has `approvals`, and needs `missing` more. `detail` says how a request for
     approvals ended, if it was refused, withdrawn, or has expired. With the permission `audit`, it also names
-    a hold, retention or version that was in the way, and `approved` describes a request that was committed.
+    a hold or retention that was in the way, and `approved` describes a request that was committed.
     """
 
     tx: Hex32

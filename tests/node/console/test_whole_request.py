@@ -159,6 +159,8 @@ async def test_a_committed_request_names_its_change_and_signers(
     assert all(each in after for each in (table, "ada", "ben", *expected))
     await text_of(ada, rival)
     assert await ada.page.locator("#obstacle").count() == 1
+    if op != "rules":  # The new rules do not name Ada.
+        assert "changed or erased first" in await sign_last(ada)
     await sign_in(ada, node.token(f"auditor-{op}", "auditor"))
     audited = await text_of(ada, request)
     assert ("ben" in audited, "Yara" in audited) == (True, False)
