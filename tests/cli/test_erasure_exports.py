@@ -164,3 +164,8 @@ def test_the_advice_ends_the_wait_for_a_subject_that_has_expired(alone, tmp_path
     name, value = re.search(r"the setting (\w+) = (\d+)", late.err).groups()
     with ServedNode(tmp_path, settings | {name: int(value)}) as node:
         assert erase_subject(node, 60).code == 0
+
+
+def test_a_list_since_a_day_has_the_erasures_of_that_day(books, export):
+    day = books.block(erase(books, "a"))["header"]["at"][:10]
+    assert export("--without-expiries", "--since", day).json["erasures"] == 1

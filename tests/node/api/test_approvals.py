@@ -246,3 +246,14 @@ def test_the_status_of_a_block_describes_only_an_approved_change(node: Guarded) 
             approved = {"op": "delete", "table": "t", "key": "k", "versions": [[1, 1]], "by": "admin"}
             approved |= {"at": header["at"], "signers": [ADA.verifier_key()]}
             assert found.json.get("approved") == (approved if header["seq"] == seq else None)
+
+
+def test_a_role_on_another_table_does_not_show_an_approved_change(node: Guarded) -> None:
+    with BlockingClient(node.url, token=node.admin) as client:
+        ledger = client.ledger("payments")
+        request = ledger.request_put("orders", "approved", {})
+        ledger.approve(request, ADA)
+    for table in ("orders", "other"):
+        token = node.token(f"reader-of-{table}", "reader", ledger="payments", table=table)
+        found = node.send(token, "GET", f"{BASE}/transactions/{request.id}").json
+        assert (found["status"], "approved" in found) == ("committed", table == "orders")

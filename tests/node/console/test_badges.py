@@ -203,6 +203,18 @@ async def test_an_old_proof_is_wrong(watched, table, node):
     assert await states(watched, CONTENT) == ["wrong"]
 
 
+async def test_a_later_proof_does_not_excuse_a_wrong_one(watched, table, node):
+    old = node.ask("GET", f"{table.document}/proof").body
+    table.write()
+    await watched.page.route("**/proof?*", lambda route: route.fulfill(body=old), times=1)
+    await watched.open(table.document)
+    assert await states(watched) == ["wrong", "proved"]
+    # The second round begins after the history's first check, and so gives the other badge its time.
+    for _ in range(2):
+        assert await rechecked(watched, "#history") == ["proved"]
+    assert await states(watched, CONTENT) == ["wrong"]
+
+
 async def test_an_erased_context_needs_a_proof(watched, table):
     written = table.write(headers={"Stele-Context": '{"user": "u-1"}'})
 

@@ -8,12 +8,14 @@ import random
 import re
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
+from functools import partial
 from urllib.parse import urlencode
 
 import pytest
 
 from node.console.selection import Selection
 from node.console.statements import Answer
+from stele.common.time_spans import parse_span
 from tests.node.served import ServedNode
 
 pytestmark = pytest.mark.system
@@ -271,6 +273,13 @@ def test_later_pages_and_the_file_keep_the_block_and_the_first_page_does_not(nod
     )
     second = get(node, link(first, 'rel="next" href="([^"]+)"'))
     assert keys_from(node, get(node, link(second, 'rel="first" href="([^"]+)"'))) == [*"abcd"]
+
+
+def test_the_file_keeps_the_time_that_an_age_meant_on_the_page(node, monkeypatch):
+    text = get(node, f"{TABLES}/timed", field="_written_at", comparison="at least", value="1d")
+    tomorrow = datetime.now(UTC) + timedelta(days=1)
+    monkeypatch.setattr("node.console.filters.parse_span", partial(parse_span, now=tomorrow))
+    assert re.findall(KEYS, text) == [each["_key"] for each in file_at(node, download_link(text))] == [*"ab"]
 
 
 def test_a_selected_file_is_complete_or_refused(node, monkeypatch):

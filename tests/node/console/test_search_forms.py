@@ -1,5 +1,6 @@
 """The forms of events and of the activity say how they were read, or why they were not."""
 
+import asyncio
 import csv
 import html
 import io
@@ -9,6 +10,7 @@ from urllib.parse import urlencode
 
 import pytest
 
+from node.api.edge.answers import begin_stream
 from tests.node.console.browser import Watched, started_browser
 from tests.node.console.test_events import events, fill, write
 from tests.node.console.test_questions import CHANGES, KEYS, followed, get
@@ -82,6 +84,18 @@ def test_pages_and_file_of_events_equal_a_model(node, monkeypatch, path, field, 
     saved = [row for row in rows(get(node, f"{path}/csv", **query)) if row["_key"]]
     notes = [LOGGED[key].get("note", "").replace("=", "'=") for key in keys]
     assert [(row["_key"], row.get("note", "")) for row in saved] == [*zip(keys, notes, strict=True)]
+
+
+def test_a_file_of_events_is_of_one_block(node, monkeypatch):
+    fill(node, "ward-2026", "growing", {"2026-03-30T00:00:00.000000Z-a": {"n": 1}})
+
+    async def write_then_begin(*arguments):
+        path = "ward-2026/tables/growing/documents/2026-03-31T00:00:00.000000Z-a"
+        await asyncio.to_thread(write, node, "PUT", path, {"without_column": 2})
+        return await begin_stream(*arguments)
+
+    monkeypatch.setattr("node.console.event_file.begin_stream", write_then_begin)
+    assert [row["n"] for row in rows(get(node, f"{LEDGER}/tables/growing/events/csv"))] == ["1"]
 
 
 REVERSED = {"since": "2026-04-02", "until": "2026-03-01"}
