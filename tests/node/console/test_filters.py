@@ -337,5 +337,5 @@ def test_a_dropped_table_links_to_its_history(node):
 
 
 def test_a_warning_of_the_api_is_shown_without_its_position():
-    answer = Answer([], warnings=["line 1, column 9: slow"], notices=["late"])
+    answer = Answer([], read_seq=0, warnings=["line 1, column 9: slow"], notices=["late"])
     assert answer.notes == ["slow", "late"]
