@@ -41,6 +41,8 @@ def test_a_time_has_a_first_and_a_last_instant(text: str, first: str, last: str)
 def test_the_words_of_a_time_mean_that_time(text: str) -> None:
     span = parse_span(text)
     assert parse_span(span.words) == span
+    assert parse_span(span.first_words)[:3] == (span.first, span.first, span.first_words)
+    assert parse_span(span.last_words.replace("the", "The")).first == span.last
 
 
 @pytest.mark.parametrize(
@@ -49,6 +51,8 @@ def test_the_words_of_a_time_mean_that_time(text: str) -> None:
         *("", "17", "yesterday", "31.03.2026", "03/04/2026", "2026-02-30", "2026-03-31 24:00", "7 d", "-7d"),
         *("2026-03-31 5:00 PM", "2026-03-31 Mars/Base", "2026-03-31 Europe", "2026-03-31 +24:00"),
         *("2026-03-31T17:00:00 02:00", "999999999w", "0001-01-01 +02:00", "2026-03-31T25:00:00Z"),
+        *("2026-03-31-17", "2026-03-31-1700", "2026-03-31-17:00", "2026-03-31+02", "31 March 2026-17"),
+        *("the end of", "the end of the end of 2026-03-31"),
         *("2026-03-29 02:30 Europe/Berlin", "2026-10-25 02:30 Europe/Berlin"),
     ],
 )
@@ -63,6 +67,8 @@ def test_a_wrong_or_ambiguous_time_is_refused(text: str) -> None:
         ("2026-03-31T17:00:09Z", "2026-03-31T17:00:09.000000Z", "2026-03-31T17:00:09.000000Z"),
         ("2026-03-31 17:00:09.557", "2026-03-31T17:00:09.557999Z", "2026-03-31T17:00:09.557999Z"),
         ("2026-03-31 17:00 Europe/Berlin", "2026-03-31T15:00:59.999999Z", "2026-03-31T15:00:59.999999Z"),
+        ("the end of 31 March 2026, UTC", "2026-03-31T23:59:59.999999Z", "2026-03-31T23:59:59.999999Z"),
+        ("the start of 2026-03-31 17:00", "2026-03-31T17:00:00.000000Z", "2026-03-31T17:00:00.000000Z"),
         ("2026-03-31", "2026-03-31T00:00:00.000000Z", "2026-03-31T23:59:59.999999Z"),
     ],
 )
@@ -72,3 +78,7 @@ def test_an_option_means_one_instant(text: str, as_of: str, restored: str) -> No
 
 def test_the_current_minute_is_not_read_as_the_future() -> None:
     assert datetime.fromisoformat(as_of_time("--as-of", f"{datetime.now(UTC):%F %R}")) <= datetime.now(UTC)
+
+
+def test_a_restore_names_its_instant_in_utc(capfd: pytest.CaptureFixture[str]) -> None:
+    assert restore_point("--until", "2026-03-31 Etc/GMT+2") in capfd.readouterr().err

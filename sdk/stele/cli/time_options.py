@@ -37,6 +37,7 @@ def restore_point(option: str, text: str) -> str:
     Raises UsageError.
     """
     span = span_of(option, text)
+    instant = time_text(span.last)
     if not is_rfc_3339(text):
-        complain(f"{option} means {span.last_words}")
-    return time_text(span.last)
+        complain(f"{option} means {span.last_words}: {instant}")
+    return instant

@@ -25,11 +25,12 @@ _MONTHS = (
 _UNITS = {"s": "second", "m": "minute", "h": "hour", "d": "day", "w": "week"}
 
 _AGE = r"([0-9]{1,9})([smhdw])"
+_EDGE = r"(?i)the (start|end) of (.+)"
 _BACKUP_ID = r"([0-9]{4})([0-9]{2})([0-9]{2})T([0-9]{2})([0-9]{2})([0-9]{2}(?:\.[0-9]{1,6})?)Z"
 _IN_WORDS = rf"([0-9]{{1,2}}) ({'|'.join(_MONTHS)}) ([0-9]{{4}})"
 _RFC_3339 = r"(?i)[0-9-]{10}[T ][0-9:]{8}(\.[0-9]{1,32})?(Z|[+-][0-9]{2}:[0-9]{2})"
 _DAY_AND_CLOCK = (
-    r"(?P<day>[0-9]{4}-[0-9]{2}-[0-9]{2})"
+    r"(?P<day>[0-9]{4}-[0-9]{2}-[0-9]{2})(?![+-])"  # 2026-03-31-17 may mean an hour.
     r"(?:(?:[Tt]|,? )(?P<clock>[0-9]{1,2}:[0-9]{2}(?::[0-9]{2}(?:\.[0-9]{1,32})?)?))?"
     r",? ?(?:(?P<offset>[Zz]|[+-][0-9]{2}(?::?[0-5][0-9])?)|(?P<zone>[A-Za-z][A-Za-z0-9_/+-]{1,63}))?"
 )
@@ -61,6 +62,8 @@ def parse_span(text: str, now: datetime | None = None) -> Span:
     try:
         if age := re.fullmatch(_AGE, typed):
             return _ago(int(age[1]), _UNITS[age[2]], now or datetime.now(UTC))
+        if edge := re.fullmatch(_EDGE, typed):
+            return _edge(_span(_in_figures(edge[2])), is_end=edge[1].lower() == "end")
         return _span(_in_figures(typed))
     except InvalidTime:
         raise
@@ -87,6 +90,11 @@ def _ago(count: int, unit: str, now: datetime) -> Span:
     instant = (now - timedelta(**{f"{unit}s": count})).astimezone(UTC)
     age = f"{count} {unit}{'' if count == 1 else 's'} ago"
     return Span(instant, instant, f"{age} ({_day_words(instant)}, {instant:%H:%M:%S}, UTC)", instant.date())
+
+
+def _edge(span: Span, *, is_end: bool) -> Span:
+    instant, words = (span.last, span.last_words) if is_end else (span.first, span.first_words)
+    return Span(instant, instant, words, span.day)
 
 
 def _in_figures(text: str) -> str:
