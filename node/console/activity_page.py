@@ -102,7 +102,7 @@ async def show_activity(call: Call, query: ActivityQuery, api: OwnApi) -> web.Re
     rows = await on_thread(partial(_rows, found, folds=search.wanted.table is None))
     following = {"last": search.left.start, "skip": search.skip} if search.left else None
     sees_blocks = (await api.principal(call)).may("audit", call.names[0])
-    show = partial(show, search=search, meaning=form.meaning, notes=search.notes)
+    show = partial(show, search=search, meaning=form.meaning, pinned=form.pinned, notes=search.notes)
     return await show(rows=rows, next=following, sees_blocks=sees_blocks)
 
 

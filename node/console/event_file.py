@@ -13,12 +13,15 @@ from node.api.edge.answers import begin_stream
 from node.api.edge.route import Call
 from node.background import on_thread
 from node.config import Config
-from node.console.csv_files import CSV, add_columns, ask_typed, header_line
+from node.console.csv_files import CSV, add_columns, header_line, typed_rows
 from node.console.event_fields import check_field
-from node.console.event_search import EventSearch
+from node.console.event_search import EventSearch, Found, newest
 from node.console.own_api import OwnApi, Refused
 from node.console.pages import download_headers
+from node.problems import Problem
+from stele.client.results.rows import decode_exactly
 from stele.common.cells import csv_line
+from stele.rules.value_types import with_types
 from stele.wire.problem_rules import is_answer_too_large
 
 CONSOLE_CSV_PART_EVENTS = 2_000
@@ -36,7 +39,8 @@ class EventFile:
     ledgers: Sequence[str]
     table: str
     search: EventSearch
-    _seqs: dict[str, int] = field(default_factory=dict)
+    seqs: dict[str, int]
+    """The block to read in each ledger. Without an entry, it is the last block."""
     _notes: dict[str, None] = field(default_factory=dict)
 
     async def send(
@@ -61,7 +65,9 @@ class EventFile:
             await response.write(
                 await on_thread(partial(_lines, ledger, rows, columns, has_notes=bool(notes)))
             )
-        for note in notes:
+        if self._notes and not notes:  # The header has no column to say so.
+            raise Problem("erased", "an event was erased during the download")
+        for note in dict.fromkeys([*notes, *self._notes]):
             await response.write(csv_line([*[None] * len(names), note]).encode())
         await response.write_eof()
         return response
@@ -69,22 +75,30 @@ class EventFile:
     async def _parts(self) -> AsyncIterator[tuple[str, list[dict[str, Any]]]]:
         for ledger in self.ledgers:
             before, count = "", CONSOLE_CSV_PART_EVENTS
+            find = partial(newest, self.call, self.api, ledger, self.table, self.search)
             while True:
-                statement, seq = self.search.statement(self.table, before, count), self._seqs.get(ledger)
                 try:
-                    answer = await ask_typed(self.call, self.api, *statement, ledger=ledger, as_of_seq=seq)
+                    found = await find(before=before, seq=self.seqs.get(ledger), count=count)
                 except Refused as refused:
                     if not is_answer_too_large(refused.problem) or count == 1:
                         raise
                     count = max(1, count // 16)
                     continue
-                self._seqs[ledger] = answer.read_seq
-                erased = ["some events were erased, and are not listed."] if answer.erased else []
-                self._notes |= dict.fromkeys(f"{ledger}: {each}" for each in [*answer.notes, *erased])
-                yield ledger, answer.rows
-                if len(answer.rows) < count:
+                self.seqs[ledger] = found.read_seq
+                erased = ["some events were erased, and are not listed."] if found.erased else []
+                self._notes |= dict.fromkeys(f"{ledger}: {each}" for each in [*found.notes, *erased])
+                yield ledger, await on_thread(partial(_typed, found))
+                if not (before := found.end):
                     break
-                before = answer.rows[-1]["key"]
+
+
+def _typed(found: Found) -> list[dict[str, Any]]:
+    """The events as rows with exact numbers and times."""
+    if found.listed is None:
+        return typed_rows(found.body)[: len(found.documents)]
+    listed = decode_exactly(found.body, dict)
+    rows, types = listed["documents"][: len(found.documents)], listed.get("types", {})
+    return [row | {"data": with_types(row["data"], types)} for row in rows]
 
 
 def _lines(

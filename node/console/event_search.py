@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import NamedTuple
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import date
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -12,12 +14,13 @@ from node.api.edge.route import Call
 from node.console.contents import Document, Documents
 from node.console.event_fields import spellings
 from node.console.filters import Filter, FilterQuery, Text, read_filter
-from node.console.own_api import OwnApi
-from node.console.statements import ask
+from node.console.own_api import OwnApi, Refused
+from node.console.statements import Answer, answered, ask
 from node.console.time_range import TimeRange, read_range
+from node.problems import Problem
 from stele.client.queries.changes import quoted
 from stele.common.time_spans import Span, parse_span
-from stele.format.event_keys import time_prefix
+from stele.format.event_keys import has_time, time_prefix
 from stele.query.values.names import COMMITTED
 
 BELOW_TIMES, ABOVE_TIMES = "0", ":"
@@ -25,17 +28,39 @@ BELOW_TIMES, ABOVE_TIMES = "0", ":"
 
 NARROWING = "Choose a shorter range"
 
+CONSOLE_KEY_SEARCH_S = 1.0
+"""How long the days around From or Until are searched for a key with a time in another form."""
+
+CONSOLE_PINNED_LEDGERS_MAX = 32
+"""Links name the blocks of this many ledgers. The older periods of a series have ended."""
+
+_BLOCKS = r"^([^ :]+:[0-9]{1,15}( |\Z))*\Z"
+_has_date = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}").match
+
 
 class EventsQuery(FilterQuery, kw_only=True, frozen=True):
     since: Text = ""
     until: Text = ""
     before: Text = ""
     """The key at which the previous page has ended."""
+    blocks: Annotated[str, msgspec.Meta(pattern=_BLOCKS)] = ""
+    """The blocks that the first page has read, such as "logs-2026:7 logs-2025:90"."""
+
+    @property
+    def seqs(self) -> dict[str, int]:
+        return {ledger: int(seq) for ledger, seq in (each.split(":") for each in self.blocks.split())}
+
+    def pinned(self, search: EventSearch, seqs: Mapping[str, int]) -> dict[str, str]:
+        """The parameters that repeat this search later, for its file and its further pages."""
+        read = sorted(seqs.items(), reverse=True)[:CONSOLE_PINNED_LEDGERS_MAX]
+        blocks = self.blocks or " ".join(f"{ledger}:{seq}" for ledger, seq in read)
+        value = (search.filter and search.filter.fixed_value) or self.value
+        return self.kept | search.times.instants | {"value": value, "blocks": blocks}
 
     @property
     def kept(self) -> dict[str, str]:
-        """The query parameters to preserve in pagination links."""
-        return msgspec.structs.asdict(self) | {"before": ""}
+        """The query parameters to preserve in links to a new search."""
+        return msgspec.structs.asdict(self) | {"before": "", "blocks": ""}
 
 
 class EventSearch(NamedTuple):
@@ -92,12 +117,16 @@ class Match(msgspec.Struct):
 
 
 class Found(NamedTuple):
-    """Events in descending order. There may be more before the key `end`, unless it is empty."""
+    """Events in descending order. There may be more before the key `end`, unless it is empty.
+
+    `body` is the API's response, which begins with these events: a listing if `listed` is set.
+    """
 
     documents: Sequence[Document | Match]
     end: str
     erased: int
     read_seq: int
+    body: bytes
     notes: Sequence[str] = ()
     listed: Documents | None = None
 
@@ -108,20 +137,71 @@ def read_search(query: EventsQuery) -> EventSearch:
     return EventSearch(times, found, spellings(query.field) if found else ())
 
 
-async def newest(call: Call, api: OwnApi, ledger: str, table: str, search: EventSearch, before: str) -> Found:
-    """A page of events below the key `before`, if given. Raises Refused, Problem."""
-    (low, high), rows = search.keys(before), limits.CONSOLE_PAGE_ROWS
+async def newest(
+    call: Call,
+    api: OwnApi,
+    ledger: str,
+    table: str,
+    search: EventSearch,
+    *,
+    before: str,
+    seq: int | None,
+    count: int,
+) -> Found:
+    """Up to `count` events below the key `before`, for a page or a file. Raises Refused, Problem."""
+    low, high = search.keys(before)
+    if not before:
+        await _check_bounds(call, api, ledger, table, search.times, seq)
     if search.filter:
-        answer = await ask(call, api, Match, *search.statement(table, before, rows + 1), ledger=ledger)
-        found = Found(answer.rows, "", answer.erased, answer.read_seq, answer.notes)
+        statement = search.statement(table, before, count + 1)
+        body = await answered(call, api, *statement, ledger=ledger, as_of_seq=seq)
+        answer = msgspec.json.decode(body, type=Answer[Match])
+        found = Found(answer.rows, "", answer.erased, answer.read_seq, body, answer.notes)
     else:
-        listed = await preceding(call, api, ledger, table, high, rows + 1)
+        path = ("ledgers", ledger, "tables", table, "documents")
+        limit = min(count + 1, limits.PAGE_LIMIT_MAX)
+        body = await api.get_body(call, *path, descending="true", after=high, limit=limit, as_of_seq=seq)
+        listed = msgspec.json.decode(body, type=Documents)
         end = (listed.next or "").partition("/")[0]
         documents = [document for document in listed.documents if document.key >= low]
-        found = Found(documents, end if end >= low else "", listed.erased, listed.read_seq, listed=listed)
-    if len(found.documents) > rows:
-        return found._replace(documents=found.documents[:rows], end=found.documents[rows - 1].key)
+        found = Found(documents, end if end >= low else "", listed.erased, listed.read_seq, body, (), listed)
+    _check_keys(ledger, (each.key for each in found.documents))
+    if len(found.documents) > count:
+        return found._replace(documents=found.documents[:count], end=found.documents[count - 1].key)
     return found
+
+
+def _check_keys(ledger: str, keys: Iterable[str]) -> None:
+    """Raise Problem for a key with a time in another form, whose place among the keys is not its time."""
+    for key in keys:
+        if _has_date(key) and not has_time(key):
+            detail = (
+                f"The key “{key}” in {ledger} does not begin like 2026-03-31T17:00:00.000000Z, so these "
+                "events cannot be listed by time. The table's page lists all documents."
+            )
+            raise Problem("invalid-parameter", detail)
+
+
+async def _check_bounds(
+    call: Call, api: OwnApi, ledger: str, table: str, times: TimeRange[Span], seq: int | None
+) -> None:
+    """Check the keys of the days around each bound: with an offset, a key can sort outside its range."""
+    text = (
+        f"SELECT VALUE k FROM {quoted(table)} AS r BY k WHERE k >= ? AND k < ? "  # noqa: S608
+        "AND k NOT LIKE '____-__-__T__:__:__.______Z%' LIMIT 1"
+    )
+    for day in {each.first.toordinal() for each in times if each}:
+        first, last = date.fromordinal(max(day - 1, 1)), date.fromordinal(min(day + 2, date.max.toordinal()))
+        days = [f"{first}", f"{last}\U0010ffff"]
+        try:
+            answer = await ask(
+                call, api, str, text, days, ledger=ledger, as_of_seq=seq, timeout_s=CONSOLE_KEY_SEARCH_S
+            )
+        except Refused as refused:
+            if refused.slug != "query-too-large":  # In a large table, the listed keys are still checked.
+                raise
+        else:
+            _check_keys(ledger, answer.rows)
 
 
 async def preceding(call: Call, api: OwnApi, ledger: str, table: str, key: str, count: int) -> Documents:

@@ -43,7 +43,16 @@ async def show_events(call: Call, query: EventsQuery, api: OwnApi) -> web.Respon
     show = partial(show_of_ledger, call, api, "events.html", table=table, query=query, mistake=None)
     try:
         search = read_search(query)
-        found = await newest(call, api, ledger, table, search, query.before)
+        found = await newest(
+            call,
+            api,
+            ledger,
+            table,
+            search,
+            before=query.before,
+            seq=query.seqs.get(ledger),
+            count=limits.CONSOLE_PAGE_ROWS,
+        )
         notes = [*found.notes]
         if not query.before and search.doubts_field(has_matches=bool(found.documents)):
             notes += await check_field(call, api, [ledger], table, query.field)
@@ -58,6 +67,7 @@ async def show_events(call: Call, query: EventsQuery, api: OwnApi) -> web.Respon
         search=search,
         notes=notes,
         read_seq=found.read_seq,
+        pinned=query.pinned(search, {ledger: found.read_seq}),
         columns=columns,
         events=sorted([*events, *(erased or ())], key=lambda event: event.key, reverse=True),
         erased=found.erased,
@@ -80,7 +90,7 @@ async def show_events(call: Call, query: EventsQuery, api: OwnApi) -> web.Respon
 async def get_events_csv(call: Call, query: EventsQuery, api: OwnApi, config: Config) -> web.StreamResponse:
     """Download the matching events of all pages, newest first."""
     ledger, table = call.names
-    file = EventFile(call, api, [ledger], table, read_search(query))
+    file = EventFile(call, api, [ledger], table, read_search(query), query.seqs)
     return await file.send(config, f"{ledger}-{table}", query.field)
 
 

@@ -58,17 +58,23 @@ async def show_series_events(call: Call, query: SeriesEventsQuery, api: OwnApi) 
     respond = partial(show, call, api, "series_events.html", name=call.names[0], query=query, mistake=None)
     try:
         search = read_search(query)
-        periods = await _periods(call, api, query.name)
+        periods = await _periods(call, api, query)
         matches, end, searched = await _newest(call, api, query, search, periods)
         notes = []
         if not query.before and search.doubts_field(has_matches=bool(matches)):
-            notes = await check_field(call, api, searched, query.name, query.field)
+            notes = await check_field(call, api, [*searched], query.name, query.field)
     except Problem as problem:
         return await respond(status=problem.status, mistake=problem.detail)
     columns, events = await on_thread(partial(tabulated, [each for _, each in matches], query.field))
     named = [(period, event) for (period, _), event in zip(matches, events, strict=True)]
     return await respond(
-        search=search, notes=notes, gaps=periods.gaps, columns=columns, events=named, next=end
+        search=search,
+        notes=notes,
+        gaps=periods.gaps,
+        columns=columns,
+        events=named,
+        next=end,
+        pinned=query.pinned(search, searched),
     )
 
 
@@ -85,13 +91,13 @@ async def get_series_events_csv(
     call: Call, query: SeriesEventsQuery, api: OwnApi, config: Config
 ) -> web.StreamResponse:
     """Download the matching events of all periods. The last lines name the periods that may lack events."""
-    search, periods = read_search(query), await _periods(call, api, query.name)
+    search, periods = read_search(query), await _periods(call, api, query)
     gaps = [f"{', '.join(names)}: {why}" for why, names in periods.gaps.items()]
-    file = EventFile(call, api, periods.ledgers, query.name, search)
+    file = EventFile(call, api, periods.ledgers, query.name, search, query.seqs)
     return await file.send(config, f"{call.names[0]}-{query.name}", query.field, gaps)
 
 
-async def _periods(call: Call, api: OwnApi, table: str) -> _Periods:
+async def _periods(call: Call, api: OwnApi, query: SeriesEventsQuery) -> _Periods:
     """Find the periods that have the table. Raises Refused, and Problem if no period has it."""
     series, rows, unread = await periods_of(call, api)
     if unread and not rows:
@@ -105,8 +111,13 @@ async def _periods(call: Call, api: OwnApi, table: str) -> _Periods:
             found.gaps[f"{row.fault or state}, so events may be lacking here."].append(row.name)
         if row.ledger is None:
             continue
+        if row.name > max(query.seqs, default=row.name):
+            found.gaps["not searched, because the first page of this search did not have it."].append(
+                row.name
+            )
+            continue
         try:
-            await table_named(call, api, row.name, table)
+            await table_named(call, api, row.name, query.name)
         except Problem as problem:
             lacking.append(problem)
             found.gaps[f"not searched. {problem.detail}"].append(row.name)
@@ -121,20 +132,29 @@ async def _periods(call: Call, api: OwnApi, table: str) -> _Periods:
 
 async def _newest(
     call: Call, api: OwnApi, query: SeriesEventsQuery, search: EventSearch, periods: _Periods
-) -> tuple[list[tuple[str, Document | Match]], str, list[str]]:
-    """A page of (period, event), the key at which it ends, and the searched periods. Adds to the gaps."""
+) -> tuple[list[tuple[str, Document | Match]], str, dict[str, int]]:
+    """A page of (period, event), the key at which it ends, and the block of each period. Adds to the gaps."""
     matches: list[tuple[str, Document | Match]] = []
-    end, searched, deadline_s = "", [], monotonic() + CONSOLE_SERIES_SEARCH_S
+    end, searched, deadline_s = "", dict[str, int](), monotonic() + CONSOLE_SERIES_SEARCH_S
     for ledger in periods.ledgers:
         if monotonic() > deadline_s:
             periods.gaps[f"not searched for lack of time. {NARROWING}."].append(ledger)
             continue
         try:
-            found = await newest(call, api, ledger, query.name, search, query.before)
+            found = await newest(
+                call,
+                api,
+                ledger,
+                query.name,
+                search,
+                before=query.before,
+                seq=query.seqs.get(ledger),
+                count=limits.CONSOLE_PAGE_ROWS,
+            )
         except Refused as refused:
             periods.gaps[f"not searched. {explained(refused, NARROWING)}"].append(ledger)
             continue
-        searched.append(ledger)
+        searched[ledger] = found.read_seq
         for note in found.notes:
             periods.gaps[note].append(ledger)
         if found.erased:

@@ -8,6 +8,7 @@ from typing import Generic, NamedTuple, TypeVar
 from node.problems import Problem
 from stele.common.time_spans import Span
 from stele.format.errors import InvalidTime
+from stele.format.event_keys import time_prefix
 
 _Bound = TypeVar("_Bound", bound=int | Span)
 
@@ -27,6 +28,12 @@ class TimeRange(NamedTuple, Generic[_Bound]):
         if until is not None:
             parts.append(f"until {until.last_words if isinstance(until, Span) else f'block {until}'}")
         return " ".join(parts)
+
+    @property
+    def instants(self) -> dict[str, str]:
+        """The bounds that are one instant, by parameter. In a link, an age such as 7d would move."""
+        spans = {name: each for name, each in self._asdict().items() if isinstance(each, Span)}
+        return {name: time_prefix(each.first) for name, each in spans.items() if each.first == each.last}
 
     @property
     def is_reversed(self) -> bool:

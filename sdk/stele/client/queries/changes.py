@@ -104,7 +104,7 @@ def coverage(wanted: ChangeFilter, head_seq: int, page: ActPage | None = None) -
     if page is not None:
         blocks = range(page.first_seq, page.last_seq + 1)
     if not blocks:
-        return "the period has no blocks of its own; mirrored changes count by their commit times"
+        return "no block was recorded in the period"
     return f"the period {'lies within' if page is None else 'has'} blocks {blocks[0]} to {blocks[-1]}"
 
 
