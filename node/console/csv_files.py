@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 from aiohttp import web
@@ -24,6 +24,25 @@ CONSOLE_CSV_COLUMNS_MAX = 1_000
 CSV = "text/csv; charset=utf-8"
 _BYTE_ORDER_MARK = "\ufeff"
 """Without it, Excel reads a file in the encoding of the locale."""
+
+
+class Layout(NamedTuple):
+    """The lines of a file. If its tables have `erased` documents, the last says so in the column _note."""
+
+    columns: Sequence[str]
+    erased: int
+
+    @property
+    def header(self) -> bytes:
+        return header_line([*self.columns, "_note"] if self.erased else self.columns).encode()
+
+    def lines(self, rows: Iterable[Iterable[Any]]) -> bytes:
+        return "".join(csv_line([*row, None] if self.erased else row) for row in rows).encode()
+
+    @property
+    def ending(self) -> bytes:
+        note = f"Erased documents in the tables read, which are not included: {self.erased}."
+        return csv_line([*[None] * len(self.columns), note]).encode() if self.erased else b""
 
 
 async def query_csv(ledger: str, answered: bytes, named: Iterable[str]) -> web.Response:
@@ -53,7 +72,9 @@ def _of_rows(answered: bytes, named: Iterable[str]) -> bytes:
     rows = [row if isinstance(row, dict) else {"_1": row} for row in typed_rows(answered)]
     columns = dict.fromkeys(named)
     add_columns(columns, rows)
-    return (header_line(columns) + "".join(csv_line(map(row.get, columns)) for row in rows)).encode()
+    erased = msgspec.json.decode(answered, type=Answer[msgspec.Raw]).erased
+    layout = Layout([*columns], erased)
+    return layout.header + layout.lines(map(row.get, columns) for row in rows) + layout.ending
 
 
 def header_line(columns: Iterable[str]) -> str:

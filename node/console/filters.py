@@ -9,7 +9,7 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from decimal import Decimal
-from typing import Annotated, ClassVar, Literal, NamedTuple
+from typing import Annotated, ClassVar, Literal, NamedTuple, get_args
 
 import msgspec
 
@@ -24,7 +24,7 @@ from stele.query.values.decimals import is_numeric
 CONSOLE_SEARCHED_LEVELS_MAX = 4
 """How many objects within each other, each in a list or not, "contains" looks into."""
 
-COMPARISONS = ("is", "is not", "at least", "at most", "contains")
+Comparison = Literal["is", "is not", "at least", "at most", "contains", "has a value", "has no value"]
 
 NUMBER = "CAST(CASE WHEN {0} IS BOOL THEN NULL ELSE {0} END AS DECIMAL)"
 """The number in the value {0}, which may be stored as a text. Needs permissive rules."""
@@ -34,12 +34,17 @@ NUMERIC_TYPES = ("INT", "DECIMAL", "FLOAT")
 NAME = "NAME"
 """The type of a key or a principal: a text that is never read as a number or a time."""
 
-_PLACES_MAX = 18
-"""A text equals a number if it spells the number with up to this many decimals."""
+FOR_CODES = "If the field holds codes, and not amounts, put the value in double quotes."
 
 _OPERATORS = {"is": "=", "is not": "=", "at least": ">=", "at most": "<="}
 _TRUTHS = {"true": True, "false": False}
-_AS_TEXT = "To compare texts, put the value in double quotes."
+_WORD = "LOWER(TRIM(CAST({0} AS STRING)))"
+_IS_TRUTH = f"{_WORD} IN ('true', 'false')"
+_HAS_FIGURE = " OR ".join(f"CAST({{0}} AS STRING) LIKE '%{each}%'" for each in range(10))
+_IS_CODE = "{0} IS STRING AND {0} LIKE '0_%' AND {0} NOT LIKE '%.%'"
+_is_scientific = re.compile(r"[+-]?[0-9](\.[0-9]+)?[eE][+-]?[0-9]{1,3}").fullmatch
+_is_address = re.compile(r"((25[0-5]|2[0-4][0-9]|1[0-9]{2}|[1-9]?[0-9])(\.(?!$)|$)){4}").fullmatch
+_is_age = re.compile("[0-9]+[smhdw]").fullmatch
 _is_plain_figure = re.compile(r"[+−-]?(?!0[0-9])[0-9.,'’\s]*[0-9]").fullmatch
 _begins_with_figure = re.compile(r"\W*[0-9]").match
 _begins_with_day = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}|[0-9]{1,2} [A-Za-z]{3,9} [0-9]{4}").match
@@ -48,9 +53,9 @@ Text = Annotated[str, msgspec.Meta(max_length=512)]
 
 
 class FilterQuery(Query, kw_only=True, frozen=True):
-    comparisons: ClassVar = COMPARISONS
+    comparisons: ClassVar = get_args(Comparison)
     field: Text = ""
-    comparison: Literal["is", "is not", "at least", "at most", "contains"] = "is"
+    comparison: Comparison = "is"
     value: Text = ""
 
 
@@ -59,15 +64,21 @@ class Needs(NamedTuple):
 
     noun: str
     test: str
+    allows_codes: bool = False
+    """Whether the field may hold codes, which are found by a value in double quotes."""
 
     def unmet(self, path: str) -> str:
         """The condition that the field has another value. The empty text counts as no value."""
-        return f"({path} IS NOT NULL AND {path} IS DISTINCT FROM '' AND NOT ({self.test.format(path)}))"
+        return (
+            f"({path} IS NOT NULL AND {path} IS DISTINCT FROM '' AND ({self.test.format(path)}) IS NOT TRUE)"
+        )
 
 
 NUMBERS = Needs("a number", f"{NUMBER} IS NOT NULL")
 _TIMES = Needs("a time", "CAST({0} AS TIMESTAMP) IS NOT NULL")
+_TIMES_OR_WORDS = Needs("a time", f"{_TIMES.test} OR ({_HAS_FIGURE}) IS NOT TRUE")
 _TEXTS = Needs("a text", "{0} IS STRING")
+_TRUE_OR_FALSE = Needs("true or false", _IS_TRUTH)
 
 
 class Filter(NamedTuple):
@@ -101,8 +112,13 @@ def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
         if typed:
             raise Problem("invalid-parameter", f"Name the field to compare with “{typed}”.", field="field")
         return None
-    if not typed:
-        raise _unreadable(f'Give a value to compare {query.field} with. For the empty text, enter "".')
+    if query.comparison in ("has a value", "has no value"):
+        test = "{0} IS NOT NULL AND (CAST({0} AS STRING) = '') IS NOT TRUE"
+        meaning = f"{query.field} {query.comparison}"
+        return Filter(test, [], meaning, is_negated=query.comparison == "has no value")
+    if not typed or (typed.lower() == "null" and query.comparison != "contains"):
+        others = f'Or choose “has no value” or “has a value”. For the text, enter "{typed}".'
+        raise _unreadable(f"Give a value to compare {query.field} with. {others}")
     is_quoted = len(typed) > 1 and typed[0] == typed[-1] == '"'
     typed = typed[1:-1] if is_quoted else typed
     operator, is_text = _OPERATORS.get(query.comparison), is_quoted or kind == NAME
@@ -113,7 +129,7 @@ def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
     elif kind not in (None, "STRING", "ARRAY", "OBJECT", NAME):
         found = _declared(typed, operator, kind)
     elif operator == "=":
-        found = _one_of([typed], f"the text “{typed}”") if is_text else _equal_to(query.value, kind)
+        found = _one_of([typed], f"the text “{typed}”") if is_text else _equal_to(query.value)
         found = found if kind in ("STRING", NAME) else _or_in_list(found)
     else:
         found = _bounded(typed, operator, is_text=is_text)
@@ -144,7 +160,10 @@ def _containing(text: str, kind: str | None) -> Filter:
 def _or_in_list(found: Filter) -> Filter:
     listed = f"EXISTS (SELECT 1 FROM {{0}} AS e WHERE {found.test.format('@e')})"  # noqa: S608
     test = f"{found.test} OR {{0}} IS LIST AND {listed}"
-    return found._replace(test=test, parameters=[*found.parameters] * 2)
+    if needs := found.needs:
+        all_fit = f"NOT EXISTS (SELECT 1 FROM {{0}} AS e WHERE {needs.unmet('@e')})"  # noqa: S608
+        needs = needs._replace(test=f"CASE WHEN {{0}} IS LIST THEN {all_fit} ELSE {needs.test} END")
+    return found._replace(test=test, parameters=[*found.parameters] * 2, needs=needs)
 
 
 def _declared(typed: str, operator: str, kind: str | None) -> Filter:
@@ -159,45 +178,55 @@ def _declared(typed: str, operator: str, kind: str | None) -> Filter:
         return Filter(f"{{0}} {operator} ?", [truth], _words(operator, str(truth).lower()))
     span = _span(typed)
     found = _by_day("{0}", operator, span) if kind == "DATE" else _by_time("{0}", operator, span)
+    return _with_fixed_age(found, typed, span)
+
+
+def _with_fixed_age(found: Filter, typed: str, span: Span) -> Filter:
     return found if _begins_with_day(typed) else found._replace(fixed_value=span.first.isoformat())
 
 
 def _bounded(typed: str, operator: str, *, is_text: bool) -> Filter:
     """Compare a field that may hold numbers and times as texts. The typed value decides how."""
     if not is_text:
-        if _begins_with_day(typed):
-            return _by_text_of_time(operator, _span(typed))._replace(needs=_TIMES)
+        if _begins_with_day(typed) or _is_age(typed):
+            span = _span(typed)
+            return _with_fixed_age(_by_text_of_time(operator, span), typed, span)._replace(needs=_TIMES)
         if (number := _number(typed)) is not None:
             return _by_number(NUMBER.format("NULLIF({0}, '')"), operator, number)._replace(needs=NUMBERS)
         if _begins_with_figure(typed):
             forms = "a number such as 1000.50 nor a date such as 2026-03-31"
-            raise _unreadable(f"“{typed}” is neither {forms}. {_AS_TEXT}")
+            raise _unreadable(f"“{typed}” is neither {forms}.")
     words = f"{_words(operator, f'the text “{typed}”')}, in the order of characters"
     return Filter(f"{{0}} {operator} CAST(? AS STRING)", [typed], words, _TEXTS)
 
 
-def _equal_to(entered: str, kind: str | None) -> Filter:
+def _equal_to(entered: str) -> Filter:
     """Match the text as it was typed, and other spellings of the number, time or truth that it means."""
     typed = entered.strip()
     texts: list[object] = [*dict.fromkeys([typed, entered])]
     if _begins_with_day(typed):
         with suppress(InvalidTime):  # A name such as 2026-03-31-17 is a text.
             during = _by_text_of_time("=", parse_span(typed))
-            return Filter(f"{during.test} OR {{0}} = ?", [*during.parameters, typed], during.meaning)
+            test = f"{during.test} OR {{0}} = ?"
+            return Filter(test, [*during.parameters, typed], during.meaning, _TIMES_OR_WORDS)
     if typed.lower() in _TRUTHS:
-        truths = [] if kind == "STRING" else [_TRUTHS[typed.lower()]]
-        return _one_of([*texts, typed.lower(), *truths], typed.lower())
-    # Codes such as 0070 and R5 are not amounts.
-    number = _number(typed) if _is_plain_figure(typed) else None
+        return Filter(f"{_WORD} = ?", [typed.lower()], typed.lower(), _TRUE_OR_FALSE)
+    # Codes such as 0070, R5 and 192.168.100.200 are not amounts.
+    is_figure = _is_scientific(typed) or (_is_plain_figure(typed) and not _is_address(typed))
+    number = _number(typed, f" {FOR_CODES}") if is_figure else None
     if number is None:
         return _one_of(texts, f"the text “{typed}”")
-    spellings = (f"{number:.{places}f}" for places in range(_PLACES_MAX + 1))
-    texts += [each for each in spellings if Decimal(each) == number]
     found = _one_of(texts, f"the number {number:f}" + ("" if typed == f"{number:f}" else f" or “{typed}”"))
-    if kind == "STRING":  # An index can find the spellings, but not the result of a cast.
-        return found
-    test = f"{found.test} OR {{0}} IS NOT STRING AND {NUMBER} = CAST(? AS DECIMAL)"
-    return found._replace(test=test, parameters=[*texts, str(number)])
+    test = f"{found.test} OR {NUMBER} = CAST(? AS DECIMAL) AND NOT ({_IS_CODE})"
+    return Filter(test, [*texts, str(number)], found.meaning, _numbers_or_unlike(number))
+
+
+def _numbers_or_unlike(number: Decimal) -> Needs:
+    """A text that lacks the number's figures differs from it, whatever its separators and its unit are."""
+    figures = f"{number:f}".replace(".", "").strip("-0")  # 1250 may be stored as 1.25k.
+    figures = "%".join(str(int(number)) if number in range(1000) else figures)
+    may_equal = f"CAST({{0}} AS STRING) LIKE '%{figures}%'" + (f" OR {_IS_TRUTH}" if number in (0, 1) else "")
+    return Needs("a number", f"{NUMBERS.test} OR ({may_equal}) IS NOT TRUE", allows_codes=True)
 
 
 def _one_of(values: list[object], meaning: str) -> Filter:
@@ -238,8 +267,10 @@ def _words(operator: str, value: str) -> str:
     return {"=": "", ">=": "is at least ", "<=": "is at most "}[operator] + value
 
 
-def _number(typed: str) -> Decimal | None:
+def _number(typed: str, advice: str = "") -> Decimal | None:
     """The number that a text means with either decimal mark, if any. Raises Problem if they disagree."""
+    if _is_scientific(typed):
+        return Decimal(typed)
     if (amount := amount_of(typed)) is None:
         return None
     sign, digits = "-" if amount.sign == "-" else "", amount.digits
@@ -249,7 +280,7 @@ def _number(typed: str) -> Decimal | None:
         forms = (
             f"{sign}{whole}{rest} for thousands, or {sign}{f'{whole}.{decimals}'.rstrip('.')} for decimals"
         )
-        raise _unreadable(f"“{typed}” can mean two numbers. Write {forms}.")
+        raise _unreadable(f"“{typed}” can mean two numbers. Write {forms}.{advice}")
     readings = (with_point(digits, mark) for mark in ".,")
     return next((Decimal(sign + each) for each in readings if is_numeric(each)), None)
 

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 from decimal import Decimal
-from difflib import get_close_matches
 from typing import Annotated, Literal
 
 import msgspec
 
 from node.api.edge.route import Call
-from node.console.contents import preview
 from node.console.filters import (
     NAME,
     NUMBER,
@@ -19,13 +17,14 @@ from node.console.filters import (
     NUMERIC_TYPES,
     Filter,
     FilterQuery,
-    Needs,
     Text,
     like_pattern,
     read_filter,
 )
 from node.console.own_api import OwnApi
+from node.console.similar_names import similar_name
 from node.console.statements import Answer, ask
+from node.console.unfit_values import Searched, check_values
 from node.problems import Problem
 from stele.client.queries.changes import quoted
 from stele.query.syntax.tokens import PERMISSIVE
@@ -38,12 +37,18 @@ CONSOLE_SKIPPED_ROWS_MAX = 100_000
 CONSOLE_SAMPLED_DOCUMENTS = 200
 """Documents whose fields are suggested in place of an unknown field."""
 
-NARROWING = "Give a prefix of the keys, or filter by a declared field that has an index"
+NARROWING = (
+    "Give a prefix of the keys, or filter by a declared field that has an index (a text in double quotes)"
+)
 
-_METADATA = {"_key": "r.metadata.id", "_written_at": "r.metadata.txTime", "_by": "r.metadata.principal"}
-_METADATA_TYPES = {"_key": NAME, "_written_at": "TIMESTAMP", "_by": NAME}
+_METADATA = {
+    "_key": "r.metadata.id",
+    "_written_at": "r.metadata.txTime",
+    "_by": "r.metadata.principal",
+    "_version": "r.metadata.version",
+}
+_METADATA_TYPES = {"_key": NAME, "_written_at": "TIMESTAMP", "_by": NAME, "_version": "INT"}
 _NAMES_LISTED_MAX = 20
-_QUOTING = ". A value in double quotes is compared as a text."
 
 
 class TableQuery(FilterQuery, kw_only=True, frozen=True):
@@ -91,11 +96,6 @@ class Selected(msgspec.Struct):
     version: int
 
 
-class _Unfit(msgspec.Struct):
-    id: str
-    found: msgspec.Raw
-
-
 @dataclass(frozen=True)
 class Selection:
     """Queries the documents that match the filter on a table's page, as of block `seq`.
@@ -123,8 +123,9 @@ class Selection:
             if name and name not in types:
                 await whole._check_field(call, api, name, is_closed=is_closed)
         read = read_filter(query, types.get(query.field))
-        if read and read.needs:
-            await whole._check_values(call, api, query.field, read.needs, "compared", _QUOTING)
+        if read:
+            searched = whole._searched(call, "a prefix of the keys")
+            await check_values(call, api, searched, query.field, [_path(query.field)], read)
         return cls(query, types, read, seq, source_time)
 
     @property
@@ -138,6 +139,11 @@ class Selection:
             return f"{sentence}." if conditions else ""
         by_value = ", numbers by value and before other values" if self._sorts_texts else ""
         return f"{sentence}; sorted by {query.sort or '_key'}, {query.order or 'ascending'}{by_value}."
+
+    @property
+    def fixed(self) -> dict[str, str]:
+        """The parameter with which later pages and the file keep the time that an age has meant."""
+        return {"value": self.filter.fixed_value} if self.filter and self.filter.fixed_value else {}
 
     def revisions(self, table: str) -> tuple[str, list[object]]:
         """The FROM item that reads the table's revisions under the alias `r`, and its parameters."""
@@ -164,7 +170,8 @@ class Selection:
         """Count all matching documents, and sum their chosen field exactly. Raises Refused, Problem."""
         field = self.query.total
         if self.types.get(field) not in NUMERIC_TYPES:
-            await self._check_values(call, api, field, NUMBERS, "totalled", " or a filter.")
+            searched = self._searched(call, "a prefix of the keys or a filter")
+            await check_values(call, api, searched, field, [_path(field)], NUMBERS)
         source, parameters = self._matching(call.names[1])
         number = f"CAST({_path(field)} AS DECIMAL)"
         sums = f"COUNT(*) AS matching, COUNT({number}) AS numbers, CAST(SUM({number}) AS STRING) AS amount"
@@ -188,29 +195,16 @@ class Selection:
         found = (await ask(call, api, str, text, parameters, as_of_seq=self.seq)).rows
         if not found and not is_closed:
             return
-        names = {each.lower(): each for each in [*found, *self.types]}
-        similar = "".join(
-            f"; did you mean {names[each]}?" for each in get_close_matches(name.lower(), names, 1)
-        )
-        listed = f". Its fields include {', '.join([*names.values()][:_NAMES_LISTED_MAX])}."
+        names = [*dict.fromkeys([*found, *self.types])]
+        similar = similar_name(name, names)
+        listed = f". Its fields include {', '.join(names[:_NAMES_LISTED_MAX])}."
+        advice = f"; did you mean {similar}?" if similar else listed
         among = " with this prefix" if self.query.prefix else ""
-        detail = f"No document{among} in {call.names[1]} has the field “{name}”{similar or listed}"
+        detail = f"No document{among} in {call.names[1]} has the field “{name}”{advice}"
         raise Problem("invalid-parameter", detail, field="field")
 
-    async def _check_values(
-        self, call: Call, api: OwnApi, field: str, needs: Needs, verb: str, advice: str
-    ) -> None:
-        """Raise Problem if a matching document has a value in the field that is not what `needs` says."""
-        (source, parameters), path = self._matching(call.names[1]), _path(field)
-        text = (
-            f"{PERMISSIVE}SELECT r.metadata.id, {path} AS found FROM {source} AND {needs.unmet(path)} LIMIT 1"  # noqa: S608
-        )
-        for each in (await ask(call, api, _Unfit, text, parameters, as_of_seq=self.seq)).rows:
-            detail = (
-                f"{field} cannot be {verb}: document “{each.id}” has {preview(each.found).text} in it, "
-                f"which is not {needs.noun}. Correct that document, or leave it out with a prefix of the keys"
-            )
-            raise Problem("query-invalid", detail + advice)
+    def _searched(self, call: Call, narrowing: str) -> Searched:
+        return Searched(call.names[0], self.seq, *self._matching(call.names[1]), narrowing)
 
     def _matching(self, table: str) -> tuple[str, list[object]]:
         """FROM and WHERE for the matching documents that are not erased, with their parameters."""

@@ -17,13 +17,12 @@ from node.api.edge.route import Call, Content, Routes
 from node.background import on_thread
 from node.config import Config
 from node.console.as_of import parse_as_of
-from node.console.csv_files import CSV, add_columns, header_line, typed_rows
+from node.console.csv_files import CSV, Layout, add_columns, typed_rows
 from node.console.own_api import OwnApi, Refused, address
 from node.console.pages import ROOT, download_headers, page
 from node.console.selection import Selection, TableQuery
 from node.problems import Problem
 from stele.client.results.rows import decode_exactly
-from stele.common.cells import csv_line
 from stele.rules.value_types import with_types
 from stele.wire.ledgers import TableInfo
 
@@ -46,18 +45,16 @@ class _Document(msgspec.Struct):
 class _Documents(msgspec.Struct):
     documents: list[_Document]
     read_seq: int
+    erased: int = 0
     types: Any = None
     next: str | None = None
 
 
 def download_parameters(selection: Selection) -> dict[str, object]:
     """The parameters of the file that has the rows of a page and of its other pages."""
-    fixed = (
-        {"value": selection.filter.fixed_value} if selection.filter and selection.filter.fixed_value else {}
-    )
     return {
         **selection.query.kept,
-        **fixed,
+        **selection.fixed,
         "total": "",
         "block": selection.seq,
         "as_of": selection.source_time,
@@ -88,8 +85,9 @@ async def get_table_csv(call: Call, query: TableQuery, api: OwnApi, config: Conf
     parts: Callable[[], AsyncIterator[list[_Document]]] = partial(_listed, call, api, query.prefix, seq)
     # The header needs the names in all documents. Reading them twice keeps one part in memory.
     columns: dict[str, None] = {}
+    selection = await Selection.checked(call, api, query, rules, seq, source_time)
+    erased = await _erased_count(call, api, selection)
     if query.selects or source_time:
-        selection = await Selection.checked(call, api, query, rules, seq, source_time)
         parts = partial(_selected, call, api, selection, await _keys(call, api, selection))
     async with unless_client_leaves(call):
         async for documents in parts():
@@ -97,13 +95,31 @@ async def get_table_csv(call: Call, query: TableQuery, api: OwnApi, config: Conf
     add_columns(
         columns, [{each.name: None for each in rules.declaration.fields}] if rules.declaration else []
     )
+    await _check_none_erased(call, api, selection, erased)
+    layout = Layout(["_key", "_version", "_written_at", *columns], erased)
     headers = download_headers(f"{ledger}-{table}{'-filtered' if query.field else ''}-block-{seq}.csv")
     response = await begin_stream(call, config.node_id, CSV, headers)
-    await response.write(header_line(["_key", "_version", "_written_at", *columns]).encode())
+    await response.write(layout.header)
     async for documents in parts():
-        await response.write(await on_thread(partial(_lines, documents, columns)))
+        await response.write(await on_thread(partial(_lines, layout, documents, columns)))
+    await _check_none_erased(call, api, selection, erased)
+    await response.write(layout.ending)
     await response.write_eof()
     return response
+
+
+async def _erased_count(call: Call, api: OwnApi, selection: Selection) -> int:
+    """How many documents the table has had at the selection's moment that are erased now. Raises Refused."""
+    if selection.source_time:
+        return (await selection.page(call, api, 0, 0)).erased
+    path = ("ledgers", call.names[0], "tables", call.names[1], "documents")
+    found: _Documents = await api.get(call, *path, kind=_Documents, limit=1, as_of_seq=selection.seq)
+    return found.erased
+
+
+async def _check_none_erased(call: Call, api: OwnApi, selection: Selection, earlier_count: int) -> None:
+    if await _erased_count(call, api, selection) != earlier_count:
+        raise Problem("erased", "a document was erased during the download: download the file again")
 
 
 async def _listed(call: Call, api: OwnApi, prefix: str, seq: int) -> AsyncIterator[list[_Document]]:
@@ -143,7 +159,7 @@ async def _keys(call: Call, api: OwnApi, selection: Selection) -> list[str]:
 async def _selected(
     call: Call, api: OwnApi, selection: Selection, keys: Sequence[str]
 ) -> AsyncIterator[list[_Document]]:
-    """Yield the documents with these keys in parts, in the same order. Raises Refused, Problem."""
+    """Yield the documents with these keys, unless erased, in parts and in order. Raises Refused, Problem."""
     source, parameters = selection.revisions(call.names[1])
     target = address("ledgers", call.names[0], "query", as_of_seq=selection.seq)
     columns = 'r.metadata.id AS "key", r.metadata.version, r.metadata.txTime AS "at", r.data'
@@ -159,12 +175,9 @@ async def _selected(
             count //= 2  # The documents are too large for one response.
             continue
         found = {row["key"]: _Document(**row) for row in await on_thread(partial(typed_rows, answered))}
-        if len(found) < len(part):
-            raise Problem("erased", "a document was erased during the download: download the file again")
-        yield [found[key] for key in part]
+        yield [found[key] for key in part if key in found]
         done += len(part)
 
 
-def _lines(documents: Iterable[_Document], columns: Iterable[str]) -> bytes:
-    lines = (csv_line([each.key, each.version, each.at, *map(each.data.get, columns)]) for each in documents)
-    return "".join(lines).encode()
+def _lines(layout: Layout, documents: Iterable[_Document], columns: Iterable[str]) -> bytes:
+    return layout.lines([each.key, each.version, each.at, *map(each.data.get, columns)] for each in documents)

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from difflib import get_close_matches
-
 from node import limits
 from node.api.edge.route import Call
 from node.console.own_api import OwnApi, Refused
+from node.console.similar_names import similar_name
 from node.problems import Problem
 from stele.format.names import is_table_id, split_table_id, table_number
 from stele.wire.ledgers import TableInfo, TableList
@@ -21,10 +20,8 @@ async def table_named(call: Call, api: OwnApi, ledger: str, typed: str) -> str:
         if refused.slug not in ("table-unknown", "forbidden", "route-unknown"):  # The last is for "..".
             raise
         listed = await api.get(call, "ledgers", ledger, "tables", kind=TableList, limit=limits.PAGE_LIMIT_MAX)
-        names = {each.name.lower(): each.name for each in listed.tables}
-        similar = "".join(
-            f" Did you mean {names[each]}?" for each in get_close_matches(name.lower(), names, 1)
-        )
+        meant = similar_name(name, (each.name for each in listed.tables))
+        similar = f" Did you mean {meant}?" if meant else ""
         among = " on which you have a role" if refused.slug == "forbidden" else ""
         raise Problem(
             refused.slug, f"There is no table “{name}”{among}.{similar}", field="table"

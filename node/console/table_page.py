@@ -114,7 +114,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         listed = selected.rows[: limits.CONSOLE_PAGE_ROWS]
         rows = await _rows_of(call, api, listed, found.read_seq, columns, links)
         # Later pages read the same block, so that a write cannot repeat or hide a row.
-        following = {"skip": query.skip + len(rows)}
+        following = {"skip": query.skip + len(rows), **selection.fixed}
         following |= {"as_of": "", "block": found.read_seq} if query.is_pinned or not as_of.is_past else {}
         following = following if len(selected.rows) > len(rows) else None
     live = [each.document.key for each in rows if each.erased_in is None]

@@ -81,7 +81,20 @@ def node(tmp_path_factory):
             key: {name: stored(each, rng) for name, each in row.items()} for key, row in ROWS.items()
         }
         fill(served, "declared", documents, fields=FIELDS)
+        for each in documents.values():
+            if each.get("done") is not None:
+                each["done"] = rng.choice([each["done"], str(each["done"]), str(each["done"]).upper()])
         fill(served, "plain", documents)
+        fill(
+            served,
+            "spelled",
+            {
+                "a": {"n": "+1000.50", "paid": "True"},
+                "b": {"n": 1e-7, "paid": False},
+                "c": {"n": "n/a", "ip": "192.168.100.200"},
+                "d": {"n": "R7", "ip": 192168100200},
+            },
+        )
         odd = {
             "a": {"n": "9.50", "code": "0070", "lines": [{"lot": {"ids": ["L7"]}}], "at": "2026-03-31"},
             "b": {"n": "n/a", "code": 70, "lines": "l7", "at": "soon"},
@@ -150,6 +163,8 @@ def random_value(rng, field):
 
 def matches(value, comparison, least, greatest):
     values = value if isinstance(value, list) else [] if value is None else [value]
+    if comparison.startswith("has"):
+        return (value is None) == (comparison == "has no value")
     if comparison == "is not":
         return not matches(value, "is", least, greatest)
     if comparison == "contains":
@@ -170,7 +185,10 @@ def test_rows_total_and_file_equal_those_of_a_model(node, monkeypatch, table, se
     ordered, worded = ["is", "is not", "at least", "at most"], ["is", "is not", "contains"]
     comparisons = dict.fromkeys(("amount", "paid_at", "due"), ordered) | {"note": worded, "tags": worded}
     for field, comparison in [
+        ("done", "is"),
         ("done", "is not"),
+        ("tags", "has a value"),
+        ("paid_at", "has no value"),
         *((name, each) for name in comparisons for each in comparisons[name]),
     ]:
         typed, least, greatest = random_value(rng, field)
@@ -209,8 +227,13 @@ def test_rows_total_and_file_equal_those_of_a_model(node, monkeypatch, table, se
         ("odd", "_written_at", "at least", "520w", "abc"),
         ("texts", "n", "at least", "€ 20", "a"),
         ("texts", "n", "is", "9.5", "b"),
-        ("texts", "n", "is not", "true", "ab"),
-        ("texts", "n", "is not", "2026-03-31", "ab"),
+        ("odd", "n", "has no value", "", "c"),
+        ("declared", "_version", "at least", "1", ""),
+        ("spelled", "n", "is", "1000.5", "a"),
+        ("spelled", "n", "is", "1e-7", "b"),
+        ("spelled", "paid", "is not", "true", "bcd"),
+        ("spelled", "ip", "is", "192.168.100.200", "c"),
+        ("plain", "paid_at", "at most", "5200w", ""),
         ("texts", "_key", "at least", "2026-03-31", "ab"),
         ("timed", "at", "contains", "2026-03-31 17:30", "a"),
     ],
@@ -218,6 +241,33 @@ def test_rows_total_and_file_equal_those_of_a_model(node, monkeypatch, table, se
 def test_values_of_several_kinds(node, table, field, comparison, value, keys):
     text = get(node, f"{TABLES}/{table}", field=field, comparison=comparison, value=value)
     assert re.findall(KEYS, text) == [each["_key"] for each in file_at(node, download_link(text))] == [*keys]
+
+
+UNREADABLE = {
+    "2026-03-31": [1775001599999, "03/31/2026", "Tue, 31 Mar 2026 10:00:00 GMT", ["31.3.26"]],
+    "1250": ["1,250", "1250,00", "$1250.00", "1 250 EUR", ["1.250,00"]],
+    "true": [1, "yes", "t"],
+    "1": [True],
+}
+
+
+@pytest.mark.parametrize("typed", UNREADABLE)
+def test_a_value_that_may_be_equal_is_never_skipped(node, typed):
+    table = f"unreadable{[*UNREADABLE].index(typed)}"
+    fill(node, table, {f"k{n}": {"v": each} for n, each in enumerate(UNREADABLE[typed])})
+    for n in range(len(UNREADABLE[typed])):
+        for comparison in ("is", "is not"):
+            form = {"field": "v", "comparison": comparison, "value": typed, "prefix": f"k{n}"}
+            message = link(get(node, f"{TABLES}/{table}", 422, **form), 'role="alert">([^<]*)')
+            assert (f"“k{n}”" in message, "quotes" in message) == (True, False), form
+
+
+def test_quotes_are_advised_for_codes_and_not_for_dates(node):
+    fill(node, "codes", {"a": {"zip": "10115"}, "b": {"zip": "10115-77"}}, fields=["zip STRING"])
+    assert "double quotes" in get(node, f"{TABLES}/codes", 422, field="zip", value="10115")
+    assert re.findall(KEYS, get(node, f"{TABLES}/codes", field="zip", value='"10115"')) == ["a"]
+    form = {"field": "paid_at", "comparison": "at most", "value": "31.03.2026"}
+    assert "double quotes" not in get(node, f"{TABLES}/plain", 400, **form)
 
 
 def test_amounts_in_a_declared_text_are_sorted_by_value(node):
@@ -233,6 +283,10 @@ def test_amounts_in_a_declared_text_are_sorted_by_value(node):
         ("plain", {"total": "zzz"}, "amount", {"total": "amount"}),
         ("plain", {"value": "void"}, "void", {"field": "note"}),
         ("plain", {"field": "note"}, '""', {"value": '"void"'}),
+        ("plain", {"field": "due", "value": "null"}, "has no value", {"comparison": "has no value"}),
+        ("odd", {"field": "code", "value": "1,000"}, "quotes", {"value": '"1,000"'}),
+        ("spelled", {"field": "n", "comparison": "is not", "value": "7"}, "“d”", {"prefix": "a"}),
+        ("texts", {"field": "n", "value": "true"}, "“a”", {"value": "100"}),
         ("plain", {"field": "amount", "value": "9,500"}, "9.5 ", {"value": "9.5"}),
         (
             "declared",
@@ -275,11 +329,12 @@ def test_later_pages_and_the_file_keep_the_block_and_the_first_page_does_not(nod
     assert keys_from(node, get(node, link(second, 'rel="first" href="([^"]+)"'))) == [*"abcd"]
 
 
-def test_the_file_keeps_the_time_that_an_age_meant_on_the_page(node, monkeypatch):
+def test_later_pages_and_the_file_keep_the_time_that_an_age_meant(node, monkeypatch):
+    monkeypatch.setattr("node.limits.CONSOLE_PAGE_ROWS", 1)
     text = get(node, f"{TABLES}/timed", field="_written_at", comparison="at least", value="1d")
     tomorrow = datetime.now(UTC) + timedelta(days=1)
     monkeypatch.setattr("node.console.filters.parse_span", partial(parse_span, now=tomorrow))
-    assert re.findall(KEYS, text) == [each["_key"] for each in file_at(node, download_link(text))] == [*"ab"]
+    assert keys_from(node, text) == [each["_key"] for each in file_at(node, download_link(text))] == [*"ab"]
 
 
 def test_a_selected_file_is_complete_or_refused(node, monkeypatch):
@@ -317,7 +372,21 @@ def test_an_erasure_fails_a_download_and_the_next_is_whole(node, monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(Selection, "page", then_erase)
         get(node, path, 410)
-    assert [each["_key"] for each in file_at(node, path)] == ["a"]
+    assert [each["_key"] for each in file_at(node, path)] == ["a", ""]
+
+
+def test_a_file_says_that_a_row_was_erased_since_its_block(node):
+    fill(node, "clients", {"a": {"n": 1}, "b": {"n": 2}})
+    paths = [download_link(get(node, f"{TABLES}/clients", **form)) for form in ({}, {"sort": "n"})]
+    assert "_note" not in get(node, paths[0])
+    erasure = {"table": "clients", "key": "a", "versions": "all", "reason": "asked for"}
+    write(node, "POST", "/erasures", erasure)
+    form = {"statement": "SELECT n FROM clients", "csv": "yes", "as_of": link(paths[0], "block=([0-9]+)")}
+    headers = {"Origin": node.url, "Content-Type": "application/x-www-form-urlencoded"}
+    answer = node.ask("POST", "/console/ledgers/books/query", urlencode(form).encode(), headers)
+    for text in (*(get(node, each) for each in paths), answer.body.decode()):
+        rows = csv.DictReader(io.StringIO(text[1:]))
+        assert [(row["n"], bool(row["_note"])) for row in rows] == [("2", False), ("", True)]
 
 
 def test_an_empty_result_has_a_header(node):

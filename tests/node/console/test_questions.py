@@ -120,9 +120,9 @@ def test_values_of_several_types_are_sorted_by_value_and_never_skipped(node):
         assert node.send(node.admin, "PUT", f"/v1/ledgers/mixed{path}", body).status == 201
     table = "/console/ledgers/mixed/tables/t"
     assert followed(node, KEYS, table, sort="n") == [*"cbade"]
-    assert followed(node, KEYS, table, field="n", comparison="is not", value="20") == [*"acde"]
+    assert followed(node, KEYS, table, field="n", comparison="is not", value="9.5") == [*"abde"]
     at_least = {"field": "n", "comparison": "at least", "value": "15"}
-    for query in ({"total": "n"}, at_least, at_least | {"sort": "n"}):
+    for query in ({"total": "n"}, at_least, at_least | {"sort": "n"}, {"field": "n", "value": "1250"}):
         assert "“d”" in get(node, table, status=422, **query)
 
 
