@@ -9,11 +9,9 @@ from typing import Any, NamedTuple
 import msgspec
 from aiohttp import web
 
-from node.api.edge.route import Call
 from node.background import on_thread
-from node.console.own_api import OwnApi
 from node.console.pages import download_headers
-from node.console.statements import Answer, answered
+from node.console.statements import Answer
 from node.problems import Problem
 from stele.client.models import QueryRows
 from stele.client.results.rows import decode_exactly, rows_of
@@ -49,16 +47,6 @@ async def query_csv(ledger: str, answered: bytes, named: Iterable[str]) -> web.R
     """Convert the response to a query, which names the columns `named`, into a download. Raises Problem."""
     body = await on_thread(partial(_of_rows, answered, named))
     return web.Response(body=body, headers={**download_headers(f"{ledger}-query.csv"), "Content-Type": CSV})
-
-
-async def ask_typed(
-    call: Call, api: OwnApi, text: str, parameters: Sequence[object], *, ledger: str = "", **query: Any
-) -> Answer[Any]:
-    """Run a query as `ask` does, for rows with exact numbers and times. Raises Refused, Problem."""
-    body = await answered(call, api, text, parameters, ledger=ledger, **query)
-    answer: Answer[Any] = msgspec.json.decode(body, type=Answer[msgspec.Raw])
-    answer.rows = await on_thread(partial(typed_rows, body))
-    return answer
 
 
 def typed_rows(answered: bytes) -> list[Any]:

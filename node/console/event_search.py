@@ -17,10 +17,12 @@ from node.console.filters import Filter, FilterQuery, Text, read_filter
 from node.console.own_api import OwnApi, Refused
 from node.console.statements import Answer, answered, ask
 from node.console.time_range import TimeRange, read_range
+from node.console.unfit_values import Searched, check_values
 from node.problems import Problem
 from stele.client.queries.changes import quoted
 from stele.common.time_spans import Span, parse_span
 from stele.format.event_keys import has_time, time_prefix
+from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.names import COMMITTED
 
 BELOW_TIMES, ABOVE_TIMES = "0", ":"
@@ -68,6 +70,7 @@ class EventSearch(NamedTuple):
 
     times: TimeRange[Span]
     filter: Filter | None
+    field: str
     paths: Sequence[str]
 
     @property
@@ -86,24 +89,12 @@ class EventSearch(NamedTuple):
 
     def statement(self, table: str, before: str, count: int) -> tuple[str, list[object]]:
         """The query for the newest `count` matches below the key `before`, and its parameters."""
-        condition, values = self._condition()
-        hint = self.filter.hint if self.filter else ""
+        condition, values = self.filter.where(self.paths) if self.filter else ("TRUE", [])
         text = (
-            f'{hint}SELECT r.metadata.id AS "key", r.metadata.version, r.data '  # noqa: S608
-            f"FROM {quoted(COMMITTED + table)} AS r WHERE r.metadata.id >= ? AND r.metadata.id < ? "
-            f"AND r.erased IS MISSING AND {condition} ORDER BY r.metadata.id DESC LIMIT {count}"
+            f'{PERMISSIVE}SELECT r.metadata.id AS "key", r.metadata.version, r.data '  # noqa: S608
+            f"FROM {_between_keys(table)} AND {condition} ORDER BY r.metadata.id DESC LIMIT {count}"
         )
         return text, [*self.keys(before), *values]
-
-    def _condition(self) -> tuple[str, list[object]]:
-        if self.filter is None:
-            return "TRUE", []
-        if self.filter.needs is None:
-            return self.filter.where(self.paths)
-        # The statement fails at a value of another type. It must not fail where `a` of `a.b` is a text.
-        tests = {path: self.filter.where([path]) for path in self.paths}
-        either = " OR ".join(f"{path} IS NOT MISSING AND {test}" for path, (test, _) in tests.items())
-        return f"({either})", [value for _, values in tests.values() for value in values]
 
     def doubts_field(self, *, has_matches: bool) -> bool:
         """Whether the result leaves open that any event has the filter's field."""
@@ -131,10 +122,16 @@ class Found(NamedTuple):
     listed: Documents | None = None
 
 
+def _between_keys(table: str) -> str:
+    """FROM and WHERE for the events in a range of keys, whose bounds are two parameters."""
+    keys = "r.metadata.id >= ? AND r.metadata.id < ?"
+    return f"{quoted(COMMITTED + table)} AS r WHERE {keys} AND r.erased IS MISSING"
+
+
 def read_search(query: EventsQuery) -> EventSearch:
     """Read the form. Raises Problem."""
     times, found = read_range(query.since, query.until, parse_span), read_filter(query)
-    return EventSearch(times, found, spellings(query.field) if found else ())
+    return EventSearch(times, found, query.field, spellings(query.field) if found else ())
 
 
 async def newest(
@@ -157,6 +154,9 @@ async def newest(
         body = await answered(call, api, *statement, ledger=ledger, as_of_seq=seq)
         answer = msgspec.json.decode(body, type=Answer[Match])
         found = Found(answer.rows, "", answer.erased, answer.read_seq, body, answer.notes)
+        passed = [answer.rows[count].key if len(answer.rows) > count else low, high]
+        searched = Searched(ledger, answer.read_seq, _between_keys(table), passed, "From and Until")
+        await check_values(call, api, searched, search.field, search.paths, search.filter)
     else:
         path = ("ledgers", ledger, "tables", table, "documents")
         limit = min(count + 1, limits.PAGE_LIMIT_MAX)

@@ -18,7 +18,6 @@ from node.problems import Problem
 from stele.common.amounts import amount_of, is_ambiguous, with_point
 from stele.common.time_spans import Span, parse_span
 from stele.format.errors import InvalidTime
-from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.decimals import is_numeric
 
 CONSOLE_SEARCHED_LEVELS_MAX = 4
@@ -91,11 +90,6 @@ class Filter(NamedTuple):
     is_negated: bool = False
     fixed_value: str = ""
     """For an age such as 7d, the time that it has meant."""
-
-    @property
-    def hint(self) -> str:
-        """How a statement begins unless it has checked `needs`: it then fails at a value of another type."""
-        return "" if self.needs else PERMISSIVE
 
     def where(self, paths: Sequence[str]) -> tuple[str, list[object]]:
         """The condition on a field that has any of these paths, and its parameters."""

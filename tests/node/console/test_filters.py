@@ -262,6 +262,23 @@ def test_a_value_that_may_be_equal_is_never_skipped(node, typed):
             assert (f"“k{n}”" in message, "quotes" in message) == (True, False), form
 
 
+def test_events_understand_or_refuse_a_value_as_a_table_does(node):
+    days = {"29": {"s": "-", "ok": "True"}, "30": {"s": True}, "31": {"s": "1,404"}}
+    logged = {f"2026-03-{day}T00:00:00.000000Z": data for day, data in days.items()}
+    fill(node, "log", logged | {"2026-04-01T00:00:00.000000Z": {"s": "1404"}})
+    path = f"{TABLES}/log/events"
+    for comparison, day in (("at least", "29"), ("at most", "30"), ("is", "31"), ("is not", "31")):
+        form = {"field": "s", "comparison": comparison, "value": "1404", "since": f"2026-03-{day}"}
+        for each in (path, f"{path}/csv"):
+            assert f"“2026-03-{day}T" in get(node, each, 422, **form)
+    for form, days in (
+        ({"field": "s", "value": "1404", "since": "2026-04-01"}, ["01"]),
+        ({"field": "ok", "value": "true"}, ["29"]),
+        ({"field": "ok", "comparison": "has no value"}, ["01", "31", "30"]),
+    ):
+        assert [each["_key"][8:10] for each in file_at(node, f"{path}/csv?{urlencode(form)}")] == days
+
+
 def test_quotes_are_advised_for_codes_and_not_for_dates(node):
     fill(node, "codes", {"a": {"zip": "10115"}, "b": {"zip": "10115-77"}}, fields=["zip STRING"])
     assert "double quotes" in get(node, f"{TABLES}/codes", 422, field="zip", value="10115")
