@@ -21,7 +21,6 @@ ROUTES = Routes("console", ROOT)
 
 class _Listed(msgspec.Struct):
     approvals: list[Waiting]
-    partial: bool = False
 
 
 @ROUTES("GET", "/ledgers/{ledger}/approvals", "A page.", permission="public", content=HTML)
@@ -30,7 +29,8 @@ async def show_approvals(call: Call, api: OwnApi) -> web.Response:
     """Show the requests of a ledger that wait for approval."""
     (ledger,) = call.names
     found = await api.get(call, "ledgers", ledger, "approvals", kind=_Listed)
-    return await show_of_ledger(call, api, "approvals.html", approvals=found.approvals, partial=found.partial)
+    partial = not (await api.principal(call)).may("read", ledger)
+    return await show_of_ledger(call, api, "approvals.html", approvals=found.approvals, partial=partial)
 
 
 @ROUTES("GET", "/ledgers/{ledger}/approvals/{tx}", "A page.", permission="public", content=HTML)
@@ -77,6 +77,7 @@ async def _outcome_page(call: Call, api: OwnApi) -> web.Response:
         "approval_over.html",
         over=over,
         change=change,
+        may_audit=(await api.principal(call)).may("audit", ledger),
         why=over.detail or _cause(over.reason or ""),
         content=laid_out(written.data) if isinstance(written, Document) else None,
         missing=written if isinstance(written, Refused) else None,

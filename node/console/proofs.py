@@ -118,6 +118,20 @@ async def get_newest_checkpoint(call: Call, query: CheckpointQuery, api: OwnApi)
     return await _passed_on(call, api, "ledgers", ledger, "checkpoint", kind=TEXT, cosigners=query.cosigners)
 
 
+@ROUTES(
+    "GET",
+    "/ledgers/{ledger}/description",
+    "The ledger.",
+    permission="public",
+    content=_ANSWER,
+    of_system_ledger=True,
+)
+async def get_ledger_description(call: Call, api: OwnApi) -> web.Response:
+    """Get a ledger's id and size, by which the browser decides whether to read contents again."""
+    (ledger,) = call.names
+    return await _passed_on(call, api, "ledgers", ledger)
+
+
 @ROUTES("GET", "/ledgers/{ledger}/growth", "The path.", permission="public", content=_ANSWER)
 async def get_growth_proof(call: Call, query: GrowthQuery, api: OwnApi) -> web.Response:
     """Prove that a larger journal begins with a smaller one."""

@@ -23,7 +23,7 @@ CONSOLE_QUERY_ROWS_MAX = 200
 CONSOLE_QUERY_CELLS_MAX = 12_000
 """A result shows all its columns, so a wide result shows fewer rows."""
 
-_NOT_FACTS = ("rows", "types", "warnings", "notices", "erased")
+_NOT_FACTS = ("rows", "types", "warnings", "notices", "erased", "read_seq")
 _NUMBER = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 
 
@@ -59,7 +59,7 @@ async def named_columns(call: Call, api: OwnApi, statement: str, as_of: AsOf) ->
 def result_table(answered: bytes, named: Sequence[str]) -> dict[str, Any]:
     """Convert a query's JSON response to template variables for the result table.
 
-    Each member of the rows becomes a column. `others` has the response's metadata, such as `read_seq`.
+    Each member of the rows becomes a column. `others` has the response's other metadata.
     """
     answer = msgspec.json.decode(answered, type=_Answer)
     shown = answer.rows[:CONSOLE_QUERY_ROWS_MAX]

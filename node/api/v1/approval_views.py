@@ -122,6 +122,8 @@ def approved_change(
     principal: Principal, store: Store, ledger: str, made: Committed
 ) -> ApprovedChange | None:
     """The signed change in a block that has no other. None also if the principal may not audit its table."""
+    if not principal.may("audit", ledger, partly=True):
+        return None  # Writers resolve lost commits here, and decoding a block is slow.
     block = store.journal(ledger).block(made.seq)
     info = msgspec.json.decode(block.information, type=Information)
     if info.erasure is not UNSET:

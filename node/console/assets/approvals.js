@@ -2,6 +2,7 @@
 //
 // The signed statement is built from what the page shows. If the request differs from it, nothing is signed.
 
+import { load } from "./refresh.js";
 import { Wrong } from "./shown.js";
 import {
   PASSKEY, POINT_SIZE_BYTES, canonical, commitmentOf, concat, fromBase64, makeKey, sha256, startsWith, toBase64, utf8, verifiesEs256,
@@ -73,7 +74,7 @@ async function shownStatement(place) {
   const common = { expires, ledger, op, statement: "stele.write/v1", table: tableId, ...(nonce && { nonce }) };
   if (op === "rules") return { ...common, rules: data, since: since === "" ? null : Number(since) };
   if (op === "erase") {
-    const versions = text("versions").split(", ").map((range) => range.split("–").map(Number));
+    const versions = text("versions").split(", ").map((range) => range.split("–").map(Number)).map(([first, last = first]) => [first, last]);
     return { ...common, key: text("key"), reason: text("reason"), versions };
   }
   // A longer salt could contain a document that the page does not show.
@@ -133,10 +134,18 @@ async function send(what, body) {
 }
 
 // A signature that is refused can end the request, as under a hold. The page must then show the outcome.
-async function hasEnded() {
-  const answer = await fetch(location.pathname, { redirect: "manual" });
-  return answer.ok && !(await answer.text()).includes('<section id="approval"');
+const hasEnded = () => presentRequest().then((present) => !present, () => false);
+
+// The request as a new page would show it, or null if that shows something else, such as its outcome.
+async function presentRequest() {
+  const page = await load(location.pathname).catch(() => null);
+  if (!page) throw new Error("Not signed: the request cannot be checked now. Check the connection.");
+  return page.querySelector("#approval");
 }
+
+// The elements that say what a request does. Signatures of others do not change that.
+const effectsOf = (place) => [...place.querySelectorAll(":scope > :not(#signatures, #signatures ~ *)")];
+const effectsText = (place) => effectsOf(place).map((each) => each.textContent).join("\n");
 
 function offerApproval() {
   const place = document.querySelector("#approval");
@@ -152,8 +161,20 @@ function offerApproval() {
       state.textContent = error instanceof Wrong ? `Not signed: ${error.message}.` : whyNot(error);
     }
   };
+  let shown = effectsText(place);
   approve.addEventListener("submit", act(async () => {
-    await send("signatures", await sign(place, await approvedStatement(place)));
+    const statement = await approvedStatement(place);
+    // The last signature ends the request, also if a new hold keeps it from being carried out.
+    const present = await presentRequest();
+    if (!present) return location.reload();
+    if (effectsText(present) !== shown) {
+      shown = effectsText(present);
+      effectsOf(place).forEach((each) => each.remove());
+      place.prepend(...effectsOf(present));
+      const obstacle = place.querySelector("#obstacle")?.textContent ?? "";
+      throw new Error(`Not signed: this page was out of date, and now shows the change. Read it again before you approve. ${obstacle}`);
+    }
+    await send("signatures", await sign(place, statement));
   }));
   refuse.addEventListener("submit", act(async () => {
     const reason = refuse.elements.reason.value.trim();

@@ -3,15 +3,17 @@
 import { Checker } from "./checker.js";
 import { element, sentence } from "./elements.js";
 import { download } from "./receipts.js";
-import { untilVisible } from "./requests.js";
+import { ask, untilVisible } from "./requests.js";
 import { Changed } from "./shown.js";
-import { seenSize, trustedPolicy } from "./trust.js";
+import { savedPolicy, seenSize, trustedPolicy } from "./trust.js";
 import { NewerFormat, isRefusal } from "./verify.js";
 
 const CHECKS_AT_ONCE = 4;
 const INTERVAL_MS = 30_000;
 // A slow check, such as that of a cosigned answer, pauses for this many times its duration.
 const PAUSE_FACTOR = 10;
+
+const UNCHANGED = ["Since this proof, the ledger has not changed, as the node states.", "muted"];
 
 const LABELS = { checking: "Checking", proved: "Proved", wrong: "Wrong", stale: "Changed", unknown: "Not checked" };
 
@@ -30,15 +32,17 @@ export class Badge {
   #last = Promise.resolve();
   #timer;
   #error;
+  // The lines and policy of the last check, if it held, and the ledger's size before it.
+  #proved;
 
   constructor(element, verify) {
     this.element = element;
     this.#verify = verify;
   }
 
-  // Checks after any running check. Resolves to `{ receipt }` or `{ error }`.
-  check() {
-    return (this.#last = this.#last.then(() => (this.isFinal ? { error: this.#error } : this.#checkNow())));
+  // Checks after any running check. Resolves to `{ receipt }` or `{ error }`, unless it is routine.
+  check(isRoutine = false) {
+    return (this.#last = this.#last.then(() => (this.isFinal ? { error: this.#error } : this.#checkNow(isRoutine))));
   }
 
   // The receipt of a new check.
@@ -54,13 +58,18 @@ export class Badge {
     }
   }
 
-  async #checkNow() {
+  async #checkNow(isRoutine) {
     watched.add(this);
     clearTimeout(this.#timer);
     await untilVisible();
     const [lines, startedMs] = [[], performance.now()];
     try {
-      const receipt = await this.#verify(this.element, await newContext(this), (text) => lines.push([text, "holds"]));
+      const context = await newContext(this);
+      const ledger = isRoutine && this.#proved ? await ask(`${context.path}/description`) : undefined;
+      // Contents are not read without need, because the read log records each read under the reader's name.
+      if (ledger && isStillProved(this.#proved, ledger)) return this.#show("proved", [...this.#proved.lines, UNCHANGED]);
+      const receipt = await this.#verify(this.element, context, (text) => lines.push([text, "holds"]));
+      this.#proved = { lines, policy: context.policyText, size: ledger?.size ?? this.#proved?.size ?? context.readSeq + 1 };
       this.#show("proved", lines);
       if (this.element.nextElementSibling?.matches(".receipt")) this.element.nextElementSibling.hidden = !receipt;
       return { receipt };
@@ -75,6 +84,7 @@ export class Badge {
   #fail(lines, error) {
     const state = stateOf(error);
     this.#error = error;
+    this.#proved = undefined;
     this.isFinal ||= state !== "unknown";
     // The console comes with the node, so that is the client to upgrade.
     const text = error instanceof NewerFormat ? error.message.replace("the client", "this node") : error.message;
@@ -97,6 +107,14 @@ export class Badge {
 
 const stateOf = (error) => (isRefusal(error) ? "wrong" : error instanceof Changed ? "stale" : "unknown");
 
+// Whether the ledger has no new block other than a seal, which a proof may cause. Each checkpoint ends with a seal.
+function isStillProved(proved, { id, size }) {
+  const { ledger: name, ledgerId } = document.querySelector("[data-ledger]").dataset;
+  const seen = seenSize(name);
+  const expected = seen === proved.size + 1 ? seen : proved.size;
+  return id === ledgerId && size === expected && size >= seen && proved.policy === savedPolicy()?.text;
+}
+
 // What a check needs. The page was read as of block `readSeq`, and a proof of the present must cover `floorSeq`.
 async function newContext(badge) {
   if (!globalThis.crypto?.subtle) throw new Error("browsers check proofs only on pages that come over HTTPS or from localhost");
@@ -104,7 +122,7 @@ async function newContext(badge) {
   const readSeq = Number(badge.element.closest("[data-read-seq]").dataset.readSeq);
   const create = async () => {
     const policy = await trustedPolicy();
-    return { checker: new Checker({ name, id, path, policy }), cosigners: policy.cosigners() };
+    return { checker: new Checker({ name, id, path, policy }), cosigners: policy.cosigners(), policyText: savedPolicy().text };
   };
   // The badges of one round share a checker, which verifies each checkpoint once.
   const trusted = await (running ? (shared ??= create()) : create());
@@ -120,7 +138,7 @@ async function work() {
   running++;
   for (const badge of due) {
     due.delete(badge);
-    await badge.check();
+    await badge.check(true);
   }
   if (--running === 0) shared = undefined;
 }

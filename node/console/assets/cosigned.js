@@ -57,7 +57,7 @@ async function checkCosigned(result, context, told) {
     isReplaced = differs(result, table, rows.length, false);
     showRows(result, table, rows.length);
   } else if (fingerprint(shown.receipt.rows) !== fingerprint(rows)) {
-    throw new Changed(`the result has changed since block ${shown.receipt.read_seq}: run the query again, or as of that block`);
+    throw new Changed(`the result has changed since block ${shown.receipt.read_seq}: run the query again`);
   }
   if (isReplaced) {
     told("The cosigned rows differ from those that were shown before, and have replaced them.");

@@ -3,7 +3,7 @@
 import { NO_CONNECTION, untilVisible } from "./requests.js";
 
 // Loads a document instead of text, because Trusted Types forbid converting text to elements.
-function load(address) {
+export function load(address) {
   return new Promise((resolve, reject) => {
     const request = new XMLHttpRequest();
     request.open("GET", address);

@@ -55,7 +55,8 @@ def _review(session: Session, ledger: BlockingLedger, request: Approval) -> Iter
         value = getattr(request, name)
         if value not in (None, ()):
             yield f"{name.ljust(8)}  {value if isinstance(value, str) else _encode(value).decode()}"
-    yield f"signers   {', '.join(each.partition('+')[0] for each in request.signers) or 'nobody yet'}"
+    no_signers = "hidden from your role" if "signers" in request.withheld else "nobody yet"
+    yield f"signers   {', '.join(each.partition('+')[0] for each in request.signers) or no_signers}"
     if request.obstacle:
         yield f"this cannot be carried out now: {request.obstacle}"
     before: dict[str, Any] = {}

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
+from node.api.v1 import approval_views
+from stele.cli import reviews
 from stele.client import ApprovalRule, BlockingClient, Conflict
 from stele.format.note import SigningKey
 from stele.format.signing import sign_statement
@@ -257,3 +260,21 @@ def test_a_role_on_another_table_does_not_show_an_approved_change(node: Guarded)
         token = node.token(f"reader-of-{table}", "reader", ledger="payments", table=table)
         found = node.send(token, "GET", f"{BASE}/transactions/{request.id}").json
         assert (found["status"], "approved" in found) == ("committed", table == "orders")
+
+
+def test_a_writer_causes_no_decoding_of_a_block(node: Guarded, monkeypatch: pytest.MonkeyPatch) -> None:
+    with BlockingClient(node.url, token=node.admin) as client:
+        ledger = client.ledger("payments")
+        request = ledger.request_put("orders", "resolved", {})
+        ledger.approve(request, ADA)
+    monkeypatch.delattr(approval_views, "Information")
+    found = node.send(node.token("resolver", "writer"), "GET", f"{BASE}/transactions/{request.id}")
+    assert (found.status, found.json["status"]) == (200, "committed")
+
+
+def test_a_review_does_not_call_withheld_signers_nobody(node: Guarded) -> None:
+    with BlockingClient(node.url, token=node.admin) as client:
+        made = client.ledger("payments").request_put("orders", "withheld", {})
+        request = msgspec.structs.replace(made, withheld=("signers",))
+        lines = reviews._review(Mock(), client.ledger("payments"), request)
+        assert "nobody" not in next(each for each in lines if each.startswith("signers"))

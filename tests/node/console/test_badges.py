@@ -176,6 +176,25 @@ async def test_rows_are_checked_again_at_intervals_and_say_when(watched, table):
     assert f" {after}:" in await page.inner_text(".badge[open] ul")
 
 
+async def test_contents_are_read_again_only_after_a_write(watched, table):
+    page, reads = watched.page, []
+
+    async def note(route):
+        reads.append(route.request.url)
+        await route.continue_()
+
+    await watched.open(table.document)
+    await watched.badges()
+    await page.route("**/documents/**", note)
+    for count_of_reads in (0, 2):
+        assert await rechecked(watched) == ["proved", "proved"]
+        assert await rechecked(watched, by=page.clock.fast_forward(INTERVAL)) == ["proved", "proved"]
+        assert len(reads) == count_of_reads
+        table.write("other")
+    table.write()
+    assert await rechecked(watched) == ["stale", "stale"]
+
+
 async def test_the_past_stays_true_until_an_erasure(watched, table):
     table.write("other")
     await watched.open(f"{table.path}?as_of={table.write('z')['seq']}")
@@ -265,8 +284,11 @@ async def test_no_receipt_differs_from_its_page(watched, table, change):
         await refused_download(watched.page, within)
     assert await states(watched) == ["stale", "stale"]
     await watched.page.reload()
+    # A badge that is decided during the click would move the button.
+    assert await states(watched) == ["proved", "proved"]
     _, receipt = await watched.download("#history .receipt button")
-    assert (b"Ada" in receipt) == (change == "write")
+    # Without the quotes, the name occurs by chance in hashes and signatures.
+    assert (b'"Ada"' in receipt) == (change == "write")
 
 
 async def test_a_failed_check_is_neither_proved_nor_wrong(watched, table):
@@ -280,10 +302,10 @@ async def test_a_failed_check_is_neither_proved_nor_wrong(watched, table):
         (lambda route: route.fulfill(content_type="text/html", body="<p>Sign in"), "200"),
     ):
         await watched.badges()
-        await page.route("**/documents/**", fail)
+        await page.route("**/ledgers/**", fail)
         assert await rechecked(watched) == ["unknown", "unknown"]
         assert advice in await page.text_content(".badge")
-        await page.unroute("**/documents/**")
+        await page.unroute("**/ledgers/**")
     assert await rechecked(watched) == ["proved", "proved"]
 
 
@@ -309,7 +331,19 @@ async def test_a_cosigned_answer_of_the_past_stays_until_an_erasure(watched, tab
     assert json.loads(receipt)["rows"] == [{"who": "Ada"}]
     table.erase()
     await refused_download(watched.page, "#cosigned")
+    assert "as of" not in await watched.page.inner_text("#cosigned [role=status]")
     assert await states(watched, "#cosigned") == ["stale"]
+
+
+async def test_a_result_names_its_block_and_whether_it_wrote(watched, table):
+    for statement, said in (
+        ("SELECT n FROM {}", "as of block"),
+        ("UPDATE {} SET n = 2", "written in block"),
+        ("UPDATE {} SET n = 3 WHERE n = 9", "as of block"),
+    ):
+        await run(watched, table, statement)
+        seq = await watched.page.get_attribute("#result", "data-read-seq")
+        assert await watched.page.text_content("[data-others]") == f" · {said} {seq}"
 
 
 async def test_rows_that_the_reader_has_not_seen_are_not_downloaded(watched, table):

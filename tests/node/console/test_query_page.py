@@ -41,6 +41,7 @@ async def run(watched, as_of=""):
         await watched.page.fill(f"#{field}", text)
     async with watched.page.expect_navigation():
         await watched.page.click("text=Run")
+    await watched.badges()  # A badge that is decided during a click would move the buttons.
 
 
 async def amounts(page):

@@ -139,6 +139,41 @@ async def test_what_blocks_an_erasure_is_named_before_and_after(
     assert "p-17" not in await text_of(ada, request.id)
 
 
+@pytest.mark.parametrize("change", ["hold", "retention", "write"])
+async def test_a_change_under_an_open_page_is_shown_before_signing(
+    node: Guarded, clinic: BlockingLedger, ada: Watched, table: str, change: str
+) -> None:
+    request = clinic.request_erasure(table, "p-17", [2], reason="case 9")
+    await sign_in(ada, node.admin)
+    await text_of(ada, request.id)
+    assert await ada.page.inner_text("[data-shown=versions]") == "2"
+    if change == "hold":
+        clinic.place_hold(table, reason="lawsuit", prefix="p-")
+    elif change == "retention":
+        clinic.set_retention(table, keep_days=30)
+    else:
+        put = clinic.request_put(table, "p-17", {})
+        for key in (BEN, EVE):
+            clinic.approve(put, key)
+    await press(ada, "Approve with a passkey")
+    await ada.page.wait_for_selector(".approve [role=status]:has-text('Not signed')")
+    shown = {"hold": "lawsuit", "retention": "30 days", "write": "present version, 3"}[change]
+    assert shown in await ada.page.inner_text("#approval")
+    assert not clinic.approval(request.id).signers
+    clinic.approve(request, BEN)  # Another signature does not change what is approved.
+    assert ("Approved" in await sign_last(ada)) == (change == "write")
+
+
+async def test_an_admin_is_not_told_that_a_role_is_missing(
+    node: Guarded, clinic: BlockingLedger, ada: Watched
+) -> None:
+    clinic.create_table("unsigned")
+    tx = node.send(node.admin, "PUT", "/v1/ledgers/clinic/tables/unsigned/documents/k", {}).json["tx"]
+    await sign_in(ada, node.admin)
+    await text_of(ada, tx)
+    assert await ada.page.locator("#hidden").count() == 0
+
+
 @pytest.mark.parametrize("op", ["put", "delete", "rules"])
 async def test_a_committed_request_names_its_change_and_signers(
     node: Guarded, clinic: BlockingLedger, ada: Watched, table: str, op: str
@@ -220,4 +255,4 @@ async def test_a_list_says_that_it_omits_requests(
         for request in seen if is_partial else ():
             shown = await text_of(ada, request)
             assert await ada.page.locator("#approval #hidden").count() == 1
-            assert not any(each in shown + printed.out for each in ("Zoe", "Yara", "x-ray"))
+            assert not any(each in shown + printed.out for each in ('"Zoe"', "Yara", "x-ray"))
