@@ -135,7 +135,8 @@ def approved_change(
         signed = leaf.signed or None
     else:
         return None
-    table, members = table_name(table_id), {"op": op, "key": key, "versions": versions}
+    table = table_name(table_id)
+    members: dict[str, object] = {"op": op, "key": key, "versions": versions}
     if table == CATALOGUE_TABLE:
         (revision,) = store.view(ledger).history(table_id, key, versions[0][0] + 1, 1)
         approvals = decode_entry(revision.payload).approvals
