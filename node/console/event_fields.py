@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from difflib import get_close_matches
 from itertools import product
 from time import monotonic
 
@@ -13,6 +12,7 @@ from node import limits
 from node.api.edge.route import Call
 from node.console.contents import Documents
 from node.console.own_api import OwnApi, Refused
+from node.console.similar_names import similar_name
 from node.console.statements import ask
 from node.problems import Problem
 from stele.client.queries.changes import quoted
@@ -87,6 +87,5 @@ def _names_in(content: msgspec.Raw, dots: int = 0) -> Iterator[str]:
 
 
 def _suggestion(field: str, names: Sequence[str]) -> str:
-    folded = {each.lower(): each for each in names}
-    similar = [folded[each] for each in get_close_matches(field.lower(), folded, 1)]
-    return "".join(f" Did you mean {each}?" for each in similar if each != field)
+    similar = similar_name(field, names)
+    return f" Did you mean {similar}?" if similar and similar != field else ""
