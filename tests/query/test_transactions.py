@@ -170,7 +170,7 @@ def _changes(found: Iterable[Change]) -> list[tuple[str, str, Any]]:
     """Tables, keys, and new documents as they are stored; None for a deletion. Raises CanonicalError."""
     return [
         (table, key or "", None if new is MISSING else json.loads(_CODEC.stored(new)))
-        for table, key, new, _ in found
+        for table, key, new, *_ in found
     ]
 
 

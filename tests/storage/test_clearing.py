@@ -56,7 +56,7 @@ def settle(driver: Driver) -> None:
     deadline = time.monotonic() + 60
     while any(
         database.property_int_value(f"rocksdb.{name}")
-        for name in ("compaction-pending", "num-running-compactions")
+        for name in ("compaction-pending", "num-running-compactions", "num-running-flushes")
     ):
         assert time.monotonic() < deadline
         time.sleep(0.005)

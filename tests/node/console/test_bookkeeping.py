@@ -143,7 +143,7 @@ async def test_a_time_shows_the_columns_and_references_of_that_time(watched, nod
 
 async def test_a_wrong_date_is_explained_beside_the_form(watched):
     for typed, said in (
-        (MARKUP, MARKUP),
+        (MARKUP, repr(MARKUP)),
         ("2999-01-01", "future"),
         ("2001-01-01", "did not exist"),
         ("1066-10-14", "did not exist"),
