@@ -18,7 +18,7 @@
     V ledger | size | key id | name          valid cosignatures over another root than the journal's
     G ledger name                            names of ledgers that were deleted
     E ledger | seq                           erasures, and this node's progress with each
-    e ledger | table | level | position      counts of erased contents, by block (erasure/erased_counts.py)
+    e ledger | table | level | position      counts of erased contents, by block (journal/erased_counts.py)
     s ledger | node                          the state map's buckets and pages, in their own column family
     S ledger | bucket                        the buckets of format 15, during a conversion (map_conversion.py)
     W ledger | size | level | page           the state map's tree, from a clean stop to the next start

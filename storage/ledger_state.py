@@ -22,7 +22,6 @@ from storage import keys, limits, rows
 from storage.approval_requests import Pending
 from storage.database.disk import Disk
 from storage.declarations import Declarations
-from storage.erasure.uncleared import Uncleared
 from storage.errors import InvariantBroken, LedgerUnknown
 from storage.index.change_log import NO_LOG, Bounds
 from storage.index.definition import Index
@@ -31,6 +30,7 @@ from storage.key_survey import KeySurvey
 from storage.lifecycle import Phase
 from storage.outcomes import Committed
 from storage.statemap.state_map import StateMap
+from storage.uncleared import Uncleared
 
 CATALOGUE_TABLE = "$tables"
 CATALOGUE_NUMBER = 0

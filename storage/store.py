@@ -24,11 +24,11 @@ from storage.apply.transact import key_reused
 from storage.approval_requests import ApprovalRequest, decode_request
 from storage.attachments import StoredFiles, files_table
 from storage.commands import CreateTable, UndropTable
+from storage.conversion.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
 from storage.database import directory
 from storage.database.cache_sizes import OF_TOOLS, CacheSizes
 from storage.database.engine import Batch, Engine, RaftRows
 from storage.database.sync_mark import drop_unused_mark, read_mark
-from storage.erasure.clearing import Clearing
 from storage.erasure.holds import opened_holds
 from storage.erasure.retention import TableRules
 from storage.errors import (
@@ -48,7 +48,7 @@ from storage.learned import restore_surveys
 from storage.ledger_state import CATALOGUE_NUMBER, CATALOGUE_TABLE, LedgerState, decode_entry, first_outcome
 from storage.outcomes import Committed, Refused
 from storage.rows import Sealed
-from storage.versions.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
+from storage.upkeep.clearing import Clearing
 from storage.versions.legacy import Legacy, legacy_at
 from storage.view import View
 

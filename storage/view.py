@@ -22,7 +22,6 @@ from stele.wire.ledgers import Move, has_left
 from storage import keys, limits, rows
 from storage.database.disk import Cursor, Disk, FrozenRows
 from storage.declarations import Declarations
-from storage.erasure.erased_counts import erased_count
 from storage.errors import IndexUnknown, InvariantBroken, TableDropped, TableUnknown
 from storage.index.counting import entry_counts
 from storage.index.definition import Index, surveyed
@@ -40,6 +39,7 @@ from storage.index.reading import (
 from storage.index.removed_entries import departures_of
 from storage.index.survey import Survey
 from storage.index.totals import total_as_of
+from storage.journal.erased_counts import erased_count
 from storage.key_survey import KeySurvey
 from storage.ledger_state import (
     CATALOGUE_NUMBER,

@@ -17,7 +17,7 @@ from rich.progress import BarColumn, Progress, TextColumn
 from node.cli import repairing
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.repairing import NothingDamaged
-from node.upkeep.log_rebuild import fault_of_log
+from node.restore.log_rebuild import fault_of_log
 from stele.format.wording import plural
 from storage.check import fsck as storage_fsck
 from storage.check.findings import RAFT_LOG_PLACE

@@ -11,8 +11,8 @@ from node.cli.checking import show_progress
 from node.cli.exits import EXIT_OK, EXIT_USAGE, fail
 from node.fatal import ending_of
 from node.upkeep.restored import note_unstarted
+from storage import downgrade as storage_downgrade
 from storage.errors import FormatUnknown, NotAStore, OwnedByOther, RestoreUnfinished, StorageError, StoreInUse
-from storage.versions import downgrade as storage_downgrade
 
 
 def downgrade(directory: Path, /) -> int:

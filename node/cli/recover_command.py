@@ -16,8 +16,8 @@ from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.settings import SOURCES, ConfigFile
 from node.config import Config
 from node.fatal import REBUILD_ADVICE
+from node.restore.log_rebuild import fault_of_log, rebuilt_store
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from node.upkeep.log_rebuild import fault_of_log, rebuilt_store
 from node.upkeep.recovery import NotRecovered, Rebuilt, Recovery, recover
 from stele.hardware import HardwareKeyError
 from storage.check import fsck

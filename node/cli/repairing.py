@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import NamedTuple
 
-from node.upkeep.log_rebuild import fault_of_log
+from node.restore.log_rebuild import fault_of_log
 from storage.check import fsck
 from storage.check.findings import FsckReport, Progress, no_progress
 from storage.database import directory

@@ -17,8 +17,8 @@ from stele.local import new_cluster_name
 from stele.local.folder import IDENTITY, KEYS, Identity, read_identity
 from stele.local.remembered import RememberedFolder
 from stele.wire.errors import FolderUnusable
+from storage.conversion.format_upgrade import ONE_WAY_FORMATS, format_of
 from storage.database import directory
-from storage.versions.format_upgrade import ONE_WAY_FORMATS, format_of
 
 HERE = Path()
 LOG_KEY = KEYS / "log-key.pem"

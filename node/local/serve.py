@@ -37,10 +37,10 @@ from stele.local.folder import (
     socket_path,
 )
 from stele.wire.errors import FolderUnusable
+from storage.conversion.format_upgrade import PREVIOUS_FORMATS, format_of
 from storage.database import directory
 from storage.database.clean_end import record_clean_end
 from storage.errors import DiskSpaceShort, InvariantBroken, StoreDamaged, StoreRemoved
-from storage.versions.format_upgrade import PREVIOUS_FORMATS, format_of
 
 IDLE_S = 3.0
 """How long the node waits for another user, such as the next command of a script."""

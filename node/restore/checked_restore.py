@@ -17,12 +17,12 @@ import msgspec
 from consensus.errors import ConsensusError
 from consensus.raft.recovery import payloads_after
 from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.restore.log_rebuild import fault_of_log
 from node.restore.rehearsals import Rehearsal, digest_of, extended
 from node.restore.replay import Replay, drop_unapplied
 from node.restore.stored_journals import LedgerCheck, StoredJournals, named_ledgers
 from node.restore.verifier import Signed, verifying
 from node.trust.keys.key_journal import RecordedKeys
-from node.upkeep.log_rebuild import fault_of_log
 from node.upkeep.restored import note_unstarted
 from stele.backup.chains import Source
 from stele.backup.repository import Backup, BackupInvalid
@@ -38,13 +38,13 @@ from stele.verify.policy import TrustPolicy
 from storage import keys, limits
 from storage.check import fsck
 from storage.check.findings import STORE_FORMAT_PLACE, FsckReport, Progress
+from storage.conversion.format_upgrade import upgrade_closed
 from storage.database import directory
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under
 from storage.errors import DiskSpaceShort, FormatUnknown, NotAStore, StorageError, StorageFailed
 from storage.ledger_state import LedgerState
 from storage.store import Store
-from storage.versions.format_upgrade import upgrade_closed
 
 _DISK_ERRNOS = (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EFBIG)
 _SCRATCH_SIZE_BYTES = 200

@@ -15,8 +15,8 @@ from stele.format.index_keys import Range
 from stele.format.index_tree import Bucket, Inner, Node, cuts, opened
 from stele.verify.range_shape import KeyRange, RangeRequest
 from storage.index.sealed import SealedIndex
-from storage.index.subtotals import group_of, opened_for_groups
 from storage.journal.blocks import Journal
+from storage.subtotals import group_of, opened_for_groups
 from storage.view import View
 
 

@@ -75,8 +75,8 @@ from stele.rules.declaration import Declaration
 from stele.rules.system import CONTEXTS_TABLE
 from storage.errors import BlockUnknown, TableUnknown
 from storage.index.reading import IndexInfo, IndexRange
-from storage.index.subtotals import Addend, Subtotals
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry
+from storage.subtotals import Addend, Subtotals
 from storage.view import Content, Revision, RevisionPlace, TableInfo, View
 
 FORMER_INDEX_COST_AT_ONCE = 1_000

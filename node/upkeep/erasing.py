@@ -4,7 +4,7 @@ Readers stop seeing such data when the Raft entry that removes it is applied. Bu
 Raft entries, in the write-ahead log, and in files that RocksDB has not rewritten. Each node purges its own
 copies in the background, and records when it has finished (docs/internals/storage.md). A ledger may be
 deleted meanwhile, so this task refers to ledgers by number, which is never reused
-(storage/erasure/clearing.py).
+(storage/upkeep/clearing.py).
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from node.ledger.committer import CommitError, Committer
 from node.stamps import Stamps
 from node.upkeep.erasing_pause import PauseFile
 from node.upkeep.erasure_permits import ErasurePermits
-from storage.erasure.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
 from storage.errors import FilesRemain, RewriteDeferred
 from storage.store import Store
+from storage.upkeep.clearing import Pending, PendingDeletion, PendingErasure, PendingSummary
 
 ERASURE_POLL_S = 0.25
 """How often a node checks for erased data to clear from its log and files."""

@@ -14,10 +14,10 @@ from node.stamps import Stamps
 from node.upkeep.expiry_pause import ExpiryPause
 from stele.format.erasure import EXPIRY_REASON
 from storage.commands import Erase, Expiry
-from storage.erasure.expiry_search import Expired
 from storage.limits import ERASURE_REVISIONS_MAX
 from storage.outcomes import Outcome, Refused
 from storage.store import ExpiringTable
+from storage.upkeep.expiry_search import Expired
 
 BATCH_DOCUMENTS_MAX = 80
 """The most expired documents in one batch of erasures.

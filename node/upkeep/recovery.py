@@ -44,11 +44,11 @@ from storage.commands import (
     decode_group,
     encode_group,
 )
+from storage.conversion.format_upgrade import Progress
 from storage.database import directory
 from storage.database.cache_sizes import CacheSizes
 from storage.errors import ClockBehind, NotAStore
 from storage.store import LedgerInfo, Store, lost_writes
-from storage.versions.format_upgrade import Progress
 
 RECOVERIES_TABLE = "recoveries"
 """A table of the ledger $system that records recoveries: who, when, lost members and shared blocks."""
@@ -89,7 +89,7 @@ class Recovery(NamedTuple):
 
 
 class Rebuilt(NamedTuple):
-    """The result of rebuilding a damaged Raft log (log_rebuild.py).
+    """The result of rebuilding a damaged Raft log (node/restore/log_rebuild.py).
 
     `data_dir` is a temporary directory with the new log. `kept` is where the original files will be saved.
     """

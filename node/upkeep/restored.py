@@ -18,10 +18,10 @@ from node.config import Config
 from node.upkeep.membership import probe_members, with_addresses
 from node.upkeep.restored_indexes import rebuild_unique_indexes
 from stele.backup.mark import RESTORE_MARK
+from storage.conversion.format_upgrade import Progress
 from storage.database import directory
 from storage.errors import RecoveryNeeded
 from storage.store import Store
-from storage.versions.format_upgrade import Progress
 
 RESTORE_RECORD = "RESTORE-RECORD"
 """A file in the database's folder that lets `steled restore` be repeated. The node's start deletes it."""

@@ -23,10 +23,10 @@ from stele.format.names import table_number
 from stele.format.times import format_time
 from stele.rules.erasure import DAY_US
 from storage.commands import EndApproval
-from storage.erasure.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
-from storage.erasure.expiry_search import Expired, SearchStep
 from storage.errors import ClockBehind
 from storage.store import ExpiringTable, Store
+from storage.upkeep.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
+from storage.upkeep.expiry_search import Expired, SearchStep
 
 REQUEST_EXPIRY_POLL_S = 1.0
 """How often the leader looks for expired requests for approvals."""

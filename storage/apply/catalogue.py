@@ -348,7 +348,7 @@ def end_indexes(state: LedgerState, transition: Transition, table: TableState, b
     """Drops the indexes in `before` that the table's new catalogue entry lacks."""
     for index in before:
         if table.indexes.get(index.definition.name) is not index:
-            # Its bytes leave the files later (storage/erasure/clearing.py).
+            # Its bytes leave the files later (storage/upkeep/clearing.py).
             give_up(state, transition, table, index, Progress("dropped"))
 
 

@@ -16,9 +16,9 @@ from storage import keys, limits, rows
 from storage.apply.changes import Changes
 from storage.apply.stored_rows import StoredRows
 from storage.database.disk import Disk
-from storage.erasure.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
 from storage.index.step import IndexStep
+from storage.journal.erased_counts import ErasedTally
 from storage.ledger_state import LedgerState, TableState, idempotency_key_of
 from storage.outcomes import Committed, Refused
 from storage.versions.legacy import legacy_at

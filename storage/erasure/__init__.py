@@ -1,1 +1,1 @@
-"""Erasure, expiry and retention: what must stay, and how contents leave the files."""
+"""Erasure and retention: what must stay, and which rows can hold erased contents."""

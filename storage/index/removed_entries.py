@@ -25,10 +25,10 @@ from stele.format.index_keys import encode
 from stele.rules.index_layout import Document
 from storage import keys, rows
 from storage.database.disk import Cursor, Disk
-from storage.erasure.erased_counts import erased_count
 from storage.errors import InvariantBroken
 from storage.index.definition import Index
 from storage.index.survey import Survey
+from storage.journal.erased_counts import erased_count
 from storage.ledger_state import TableState, stored_block
 
 DEPARTURES_SIZE_BYTES_MAX = 32 << 20

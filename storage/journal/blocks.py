@@ -13,8 +13,8 @@ from stele.format.signed_write import Signed
 from stele.wire.journal import Departure
 from storage import keys, rows
 from storage.database.disk import Disk
-from storage.erasure.erased_counts import erased_sides
 from storage.errors import BlockUnknown, InvariantBroken
+from storage.journal.erased_counts import erased_sides
 from storage.ledger_state import LedgerState, stored_block, stored_blocks
 from storage.scans import LEAF_MAX, revision_of
 from storage.view import Revision

@@ -1,1 +1,1 @@
-"""Earlier store formats and protocol versions, and the conversions between formats."""
+"""The versions of the protocol: which commands each has, and how earlier ones differ."""

@@ -9,10 +9,10 @@ from pathlib import Path
 
 from node.cli.main import main
 from storage.check.findings import Progress as CheckProgress
+from storage.conversion.format_upgrade import Progress
 from storage.database.engine import RaftRows
 from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.store import Store
-from storage.versions.format_upgrade import Progress
 
 _complete = ReceivedSnapshot.complete
 _open = Store.open

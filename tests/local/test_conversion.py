@@ -76,7 +76,7 @@ def test_a_second_client_waits_for_the_conversion(folder, monkeypatch):
 
 @pytest.mark.real_starts
 def test_a_folder_is_converted_once_its_disk_has_room(books, folder, tmp_path, monkeypatch):
-    full = "from storage.versions import map_conversion as m; m.DOCUMENT_SIZE_BYTES = 1 << 60"
+    full = "from storage.conversion import map_conversion as m; m.DOCUMENT_SIZE_BYTES = 1 << 60"
     (tmp_path / "sitecustomize.py").write_text(full)
     with monkeypatch.context() as patch:
         patch.setenv("PYTHONPATH", os.pathsep.join([str(tmp_path), *filter(None, sys.path)]))

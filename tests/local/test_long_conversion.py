@@ -13,7 +13,7 @@ import stele
 from stele.client import BlockingClient, Client, FolderUnusable, Unavailable, bridge
 from stele.client.transport import conversion_wait
 from stele.local import folder as files
-from storage.versions.downgrade import downgrade
+from storage.downgrade import downgrade
 from tests.commands import stele as command
 from tests.local.processes import end_node, wait_for_end
 from tests.waiting import eventually

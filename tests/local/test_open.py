@@ -14,8 +14,8 @@ import pytest
 import stele
 from stele.client import BlockingClient, FolderUnusable, Invalid, OutcomeUnknown, Rollback, VerificationFailed
 from storage import keys
+from storage.conversion.format_upgrade import format_of
 from storage.database.engine import Batch, Engine
-from storage.versions.format_upgrade import format_of
 from tests.commands import stele as command
 from tests.local.processes import end_node, nodes_in, wait_for_end
 from tests.platforms import imitating

@@ -11,14 +11,14 @@ import pytest
 
 from storage import keys, limits
 from storage.check import fsck
+from storage.conversion.format_upgrade import FORMAT_15, STORE_FORMAT, format_of, silent
 from storage.database import directory
 from storage.database.engine import Batch, Engine
+from storage.downgrade import downgrade
 from storage.erasure.erased_ranges import under
 from storage.errors import DiskSpaceShort, InvariantBroken
 from storage.statemap.tree import level_of
 from storage.store import Store
-from storage.versions.downgrade import downgrade
-from storage.versions.format_upgrade import FORMAT_15, STORE_FORMAT, format_of, silent
 from tests.releases import V0_6, python, tree_of
 from tests.releases.programs.proofs import checked_proofs, proofs_of
 from tests.releases.record import PROGRAMS

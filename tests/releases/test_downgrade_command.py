@@ -9,9 +9,9 @@ import pytest
 import stele
 from node.cli.main import app
 from storage import keys
+from storage.conversion.format_upgrade import FORMAT_15, STORE_FORMAT, format_of
 from storage.database import directory
 from storage.store import Store
-from storage.versions.format_upgrade import FORMAT_15, STORE_FORMAT, format_of
 from tests.cluster.members import NODE_MODULE, Members
 from tests.commands import steled
 from tests.local.processes import wait_for_end

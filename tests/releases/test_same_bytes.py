@@ -15,12 +15,12 @@ import pytest
 
 from storage import keys
 from storage.commands import decode_group
+from storage.conversion.format_upgrade import silent
 from storage.database import directory
 from storage.database.engine import Engine
+from storage.downgrade import downgrade
 from storage.erasure.erased_ranges import under
 from storage.store import Store
-from storage.versions.downgrade import downgrade
-from storage.versions.format_upgrade import silent
 from tests.forks import environment_of
 from tests.house.tree import ROOT
 from tests.releases import V0_6, V0_8, python_command, tree_of

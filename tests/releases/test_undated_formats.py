@@ -10,11 +10,11 @@ import pytest
 from storage import keys
 from storage.check import fsck
 from storage.commands import Erase, RequireVersion, SetRetention, encode_command
+from storage.conversion import format_packing, format_upgrade
 from storage.database.engine import Batch, Engine
 from storage.errors import FormatUnknown, InvariantBroken
 from storage.outcomes import Refused
 from storage.store import Store
-from storage.versions import format_packing, format_upgrade
 from storage.versions.command_versions import LATEST_VERSION
 from tests.releases import unpack
 from tests.storage.driver import LEDGER, Driver, committed

@@ -20,8 +20,8 @@ from stele.rules.declaration import Declaration, Field
 from storage import keys, limits
 from storage.check import fsck
 from storage.commands import BuildIndex, CreateProvableIndex
-from storage.erasure.clearing import PendingSummary
 from storage.store import Store
+from storage.upkeep.clearing import PendingSummary
 from tests.storage.apply.test_erasure import erase
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.snapshot.test_erasure_snapshot import complete, install, made

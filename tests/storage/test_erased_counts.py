@@ -7,9 +7,9 @@ import pytest
 from storage import keys
 from storage.check import fsck
 from storage.commands import Erase, Import, ImportedBlock, ImportedRevision
+from storage.conversion import format_upgrade
 from storage.database.engine import Batch
-from storage.erasure.erased_counts import ErasedTally, erased_count
-from storage.versions import format_upgrade
+from storage.journal.erased_counts import ErasedTally, erased_count
 from tests.storage.driver import LEDGER, Driver, committed
 
 KEYS = ("a", "ab", "b", "c", "d")

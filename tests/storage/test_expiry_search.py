@@ -20,8 +20,8 @@ from storage.commands import (
     SetRetention,
     SignedRelease,
 )
-from storage.erasure.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
-from storage.erasure.expiry_search import SearchStep
+from storage.upkeep.expiry_cursor import ExpiryCursor, load_cursors, save_cursors
+from storage.upkeep.expiry_search import SearchStep
 from storage.versions.command_versions import LATEST_VERSION
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed

@@ -12,19 +12,19 @@ import pytest
 from storage import keys, rows
 from storage.check import fsck
 from storage.commands import Erase
-from storage.database.engine import Batch, Engine
-from storage.errors import FormatUnknown
-from storage.snapshot.received.check import check_received
-from storage.store import Store
-from storage.versions import format_upgrade
-from storage.versions.command_versions import LATEST_VERSION
-from storage.versions.format_upgrade import (
+from storage.conversion import format_upgrade
+from storage.conversion.format_upgrade import (
     STORE_FORMAT,
     UNCOUNTED_FORMAT,
     UNTALLIED_FORMATS,
     upgrade,
     upgrade_closed,
 )
+from storage.database.engine import Batch, Engine
+from storage.errors import FormatUnknown
+from storage.snapshot.received.check import check_received
+from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
 from tests.releases import DATA
 from tests.releases.programs.structs import ROWS
 from tests.storage.driver import LEDGER, Driver, committed

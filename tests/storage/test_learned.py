@@ -9,14 +9,14 @@ from stele.rules.declaration import Declaration, Field
 from storage import keys, limits
 from storage.check.fsck import check
 from storage.commands import BuildIndex, DropLedger, Erase, SetLedger
+from storage.conversion.format_upgrade import silent
 from storage.database import directory
 from storage.database.engine import Engine
+from storage.downgrade import downgrade
 from storage.erasure.erased_ranges import under
 from storage.errors import StorageFailed
 from storage.learned import Learned, load_learned, save_learned
 from storage.store import Store
-from storage.versions.downgrade import downgrade
-from storage.versions.format_upgrade import silent
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed
 from tests.storage.snapshot import install_in_place

@@ -11,16 +11,16 @@ import pytest
 
 from stele.format.state_map import ROW_SIZE_BYTES
 from storage import keys
+from storage.conversion import map_conversion
+from storage.conversion.format_upgrade import silent, upgrade
 from storage.database import directory
 from storage.database.engine import Engine
+from storage.downgrade import downgrade
 from storage.erasure.erased_ranges import under
 from storage.snapshot.outgoing import StoreSnapshots
 from storage.statemap.nodes import NodeCache
 from storage.statemap.state_map import StateMap
 from storage.store import Store
-from storage.versions import map_conversion
-from storage.versions.downgrade import downgrade
-from storage.versions.format_upgrade import silent, upgrade
 from tests.storage.driver import Driver, committed
 from tests.storage.snapshot.test_snapshot import NEVER, own, send
 

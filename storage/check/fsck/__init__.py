@@ -37,12 +37,12 @@ from storage.check.fsck.scratch import scratch_rows
 from storage.check.fsck.settings import check_settings
 from storage.check.fsck.sorted_revisions import SortedRevisions
 from storage.check.fsck.state import ReplayedState
+from storage.conversion.format_upgrade import FORMAT_15, ONE_WAY_FORMATS, STORE_FORMAT, why_unreadable
 from storage.database import directory
 from storage.database.engine import Engine, RaftRows, linked
 from storage.database.sync_mark import read_mark
 from storage.erasure.erased_ranges import under
 from storage.errors import FormatUnknown, NotAStore, StorageFailed, StoreDamaged, StoreInUse
-from storage.versions.format_upgrade import FORMAT_15, ONE_WAY_FORMATS, STORE_FORMAT, why_unreadable
 
 __all__ = [
     "CheckLog",

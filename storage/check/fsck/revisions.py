@@ -9,8 +9,8 @@ from storage.check.findings import FsckReport, Progress, with_progress
 from storage.check.fsck.journal import CheckedJournal, JournalCheck
 from storage.check.fsck.scratch import ScratchRows
 from storage.database.engine import Engine
-from storage.erasure.erased_counts import ErasedTally
 from storage.errors import InvariantBroken
+from storage.journal.erased_counts import ErasedTally
 from storage.ledger_state import stored_block
 
 COUNTS_IN_MEMORY_MAX = 10_000

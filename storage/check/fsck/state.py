@@ -12,6 +12,8 @@ from storage import keys, rows
 from storage.check.findings import FsckReport
 from storage.check.fsck.scratch import ScratchRows
 from storage.check.fsck.unsealed import UnsealedRows
+from storage.conversion.format_upgrade import FORMAT_15, reading_rows
+from storage.conversion.map_conversion import build_from_old
 from storage.database.disk import differences
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under
@@ -19,8 +21,6 @@ from storage.errors import InvariantBroken
 from storage.statemap.nodes import hash_of, lay_out, name_of
 from storage.statemap.state_map import SealedRows
 from storage.statemap.tree import StateTree
-from storage.versions.format_upgrade import FORMAT_15, reading_rows
-from storage.versions.map_conversion import build_from_old
 
 _CACHE_SIZE_BYTES = 16 << 20
 """The cache of a replayed map. A descent needs only a 256th of the map at a time."""

@@ -18,9 +18,9 @@ from storage.check.findings import Progress
 from storage.check.fsck.journal import CheckedJournal
 from storage.check.fsck.revisions import COUNTS_IN_MEMORY_MAX
 from storage.database.engine import Engine
-from storage.erasure.erased_counts import ErasedTally
 from storage.erasure.erased_ranges import stem_of, under
 from storage.journal.blocks import Leaf, decode_leaf
+from storage.journal.erased_counts import ErasedTally
 from storage.ledger_state import CATALOGUE_NUMBER, LedgerState, new_tree, stored_block
 from storage.snapshot.received.rows import RowWriter, unfounded
 from storage.view import newest_up_to

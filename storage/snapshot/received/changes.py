@@ -42,7 +42,7 @@ def write_changes(store: Store, sent: Engine, copy: Engine, progress: Progress) 
     Returns, for each local ledger that the snapshot extends, the initial state for verifying its new blocks.
 
     The files of `copy` still have the bytes of ledgers and indexes that were deleted meanwhile. So `copy`
-    gets markers that make this node purge them (storage/erasure/clearing.py), even if the sender has
+    gets markers that make this node purge them (storage/upkeep/clearing.py), even if the sender has
     finished its own purge. Raises RulesViolated, DiskSpaceShort, StorageFailed and OSError.
     """
     changes, continued = _Changes(store.engine, sent, copy, progress), {}

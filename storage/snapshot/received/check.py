@@ -13,6 +13,7 @@ from storage import keys, rows
 from storage.apply.recovery import load_journals, load_ledgers, load_without_maps, save_trees
 from storage.check.findings import Progress
 from storage.check.fsck.journal import CheckedJournal
+from storage.conversion.format_upgrade import STORE_FORMAT
 from storage.database.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
 from storage.journal.tree import JournalTree
@@ -22,7 +23,6 @@ from storage.snapshot.received.rules import check_rules_kept
 from storage.statemap.nodes import NodeCache
 from storage.store import Store
 from storage.versions.command_versions import LATEST_VERSION
-from storage.versions.format_upgrade import STORE_FORMAT
 
 
 def check_received(path: Path, applied_index: int) -> None:

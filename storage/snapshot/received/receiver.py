@@ -12,6 +12,7 @@ import msgspec
 
 from stele.common.files import replacing
 from storage.check.findings import Progress, no_progress
+from storage.conversion.format_upgrade import upgrade_closed
 from storage.database import directory
 from storage.database.directory import Step, nothing
 from storage.database.engine import RaftRows
@@ -23,7 +24,6 @@ from storage.snapshot.received.check import carry_own_rows, check_received
 from storage.snapshot.received.progress import RepeatedProgress, ReportingEngine
 from storage.snapshot.sequence import FileTable, SequenceReader
 from storage.store import Store
-from storage.versions.format_upgrade import upgrade_closed
 
 _FILES = "files"
 _HEADER = "header"

@@ -16,9 +16,9 @@ import pytest
 
 from node.trust.keys.signing_keys import create_log_key
 from storage import keys
+from storage.conversion.format_upgrade import UNCOUNTED_FORMAT
 from storage.database.engine import Batch
 from storage.store import Store
-from storage.versions.format_upgrade import UNCOUNTED_FORMAT
 from tests.node.test_config import steled
 from tests.ports import free_port
 from tests.waiting import eventually

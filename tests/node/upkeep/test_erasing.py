@@ -13,8 +13,8 @@ import pytest
 from node.upkeep import erasing
 from node.upkeep.erasing_pause import PAUSE_FILE, PauseFile
 from storage import rows
-from storage.erasure.clearing import PendingIndex
 from storage.errors import RewriteDeferred
+from storage.upkeep.clearing import PendingIndex
 from tests.storage.driver import LEDGER, Driver
 
 

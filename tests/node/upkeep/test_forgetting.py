@@ -17,11 +17,11 @@ from stele.backup.mark import RESTORE_MARK
 from stele.client import BlockingClient
 from storage.check import fsck
 from storage.check.findings import no_progress
+from storage.conversion.format_upgrade import silent
 from storage.database import directory
+from storage.downgrade import downgrade
 from storage.errors import RecoveryNeeded, StoreDamaged, StoreRemoved
 from storage.store import Store
-from storage.versions.downgrade import downgrade
-from storage.versions.format_upgrade import silent
 from tests.commands import steled
 from tests.node.served import ServedNode
 

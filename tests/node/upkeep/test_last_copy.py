@@ -10,10 +10,10 @@ from consensus.wire.probe import Presence
 from node.config import Peer
 from node.upkeep.recovery import open_store
 from stele.backup.mark import RESTORE_MARK
+from storage.conversion.format_upgrade import silent
 from storage.database.sync_mark import SyncMark, read_mark
 from storage.errors import RecoveryNeeded
 from storage.store import Store
-from storage.versions.format_upgrade import silent
 from tests.node.served import ServedNode
 from tests.storage.test_sync_mark import append
 

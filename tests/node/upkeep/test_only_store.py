@@ -20,12 +20,12 @@ from node.upkeep.recovery import open_store
 from node.upkeep.store_watch import warn_if_peers_are_missing
 from storage import keys
 from storage.commands import CreateLedger, encode_group
+from storage.conversion.format_upgrade import silent
 from storage.database import directory
 from storage.database.engine import Batch, Engine
 from storage.errors import StoreMissing
 from storage.snapshot.copy import StoreCopy
 from storage.store import Store
-from storage.versions.format_upgrade import silent
 from tests.node.served import ServedNode
 from tests.storage.near import stored_nodes
 from tests.storage.test_sync_mark import contents

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from storage.commands import Erase, Transact, decode_group
-from storage.erasure.expiry_cursor import load_cursors
+from storage.upkeep.expiry_cursor import load_cursors
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 

@@ -10,12 +10,12 @@ import signal
 import sys
 from pathlib import Path
 
+from storage.conversion import map_conversion
+from storage.conversion.format_upgrade import silent
 from storage.database.engine import Engine
+from storage.downgrade import downgrade
 from storage.errors import StorageFailed
 from storage.store import Store
-from storage.versions import map_conversion
-from storage.versions.downgrade import downgrade
-from storage.versions.format_upgrade import silent
 
 STEPS = ("__init__", "write", "_add_to_map", "flush", "compact", "drop_map_family")
 STEPS_MAX = 100

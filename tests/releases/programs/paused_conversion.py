@@ -2,7 +2,7 @@
 
 import runpy
 
-from storage.versions import map_conversion
+from storage.conversion import map_conversion
 
 if __name__ == "__main__":
     write_new_maps = map_conversion.write_new_maps

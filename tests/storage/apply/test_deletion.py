@@ -16,10 +16,10 @@ from storage.check import fsck
 from storage.commands import CreateLedger, DropLedger, Operation, SetLedger, Transact
 from storage.database import directory
 from storage.database.engine import Batch, Engine
-from storage.erasure.clearing import Pending, PendingDeletion
 from storage.errors import FilesRemain, LedgerUnknown
 from storage.snapshot.outgoing import StoreSnapshots
 from storage.store import Store
+from storage.upkeep.clearing import Pending, PendingDeletion
 from tests.storage.apply.test_erasure import erase
 from tests.storage.driver import LEDGER, Driver, committed
 

@@ -19,10 +19,10 @@ from storage.check import fsck
 from storage.commands import Condition, CreateProvableIndex, Erase
 from storage.database import directory
 from storage.database.engine import Batch, Engine
-from storage.erasure.clearing import PendingErasure
 from storage.errors import FilesRemain
 from storage.outcomes import Committed
 from storage.store import Store
+from storage.upkeep.clearing import PendingErasure
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed, refused
 

@@ -18,7 +18,7 @@ from storage.check.fsck.journal import JournalCheck
 from storage.commands import CreateLedger
 from storage.database.cache_sizes import CacheSizes
 from storage.database.engine import Engine
-from storage.erasure.erased_counts import ErasedTally
+from storage.journal.erased_counts import ErasedTally
 from storage.ledger_state import LedgerState
 from tests.storage.check.test_fsck import rows_of, store_row
 from tests.storage.driver import LEDGER, committed

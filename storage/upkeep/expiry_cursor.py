@@ -1,4 +1,4 @@
-"""Saved progress of the search for expired documents in the journal (storage/erasure/expiry_search.py).
+"""Saved progress of the search for expired documents in the journal (storage/upkeep/expiry_search.py).
 
 A table's cursor lists the journal ranges (`Stretch`) that remain to be searched. Every document with unerased
 contents has its newest revision in one of these ranges, whatever the table's rules or the clock say. Every

@@ -6,13 +6,7 @@ from contextlib import closing
 from pathlib import Path
 
 from storage import keys
-from storage.database import directory
-from storage.database.clean_end import record_clean_end
-from storage.database.engine import Engine
-from storage.erasure.erased_ranges import under
-from storage.errors import FormatUnknown, NotAStore, StoreDamaged
-from storage.store import lost_writes
-from storage.versions.format_upgrade import (
+from storage.conversion.format_upgrade import (
     FORMAT_15,
     PREVIOUS_FORMATS,
     Progress,
@@ -20,12 +14,18 @@ from storage.versions.format_upgrade import (
     reading_rows,
     why_unreadable,
 )
-from storage.versions.map_conversion import (
+from storage.conversion.map_conversion import (
     DOCUMENT_SIZE_BYTES,
     check_room,
     delete_old_buckets,
     write_old_maps,
 )
+from storage.database import directory
+from storage.database.clean_end import record_clean_end
+from storage.database.engine import Engine
+from storage.erasure.erased_ranges import under
+from storage.errors import FormatUnknown, NotAStore, StoreDamaged
+from storage.store import lost_writes
 
 
 def downgrade(data_dir: Path, progress: Progress) -> bool:

@@ -19,10 +19,10 @@ from storage.apply.retention_checks import protection_of
 from storage.apply.system_facts import StoredFacts
 from storage.apply.transition import Transition
 from storage.database.disk import Disk
-from storage.erasure.expiry_cursor import REFUSED, ExpiryCursor, Place, Stretch, Wait
 from storage.errors import InvariantBroken
 from storage.journal.blocks import Leaf, decode_leaf
 from storage.ledger_state import LedgerState
+from storage.upkeep.expiry_cursor import REFUSED, ExpiryCursor, Place, Stretch, Wait
 
 _ANY_TIME_US = 1 << 63
 """Later than the end of every retention."""

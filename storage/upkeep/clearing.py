@@ -28,10 +28,10 @@ from storage.database import directory
 from storage.database.engine import Batch, Engine
 from storage.erasure import erased_ranges
 from storage.erasure.erased_ranges import IndexPlaces, Range, stem_of, under
-from storage.erasure.uncleared import Summary
 from storage.errors import FilesRemain
 from storage.index.tombstones import Tombstones
 from storage.ledger_state import LedgerState, declarations_of
+from storage.uncleared import Summary
 
 
 class PendingErasure(NamedTuple):

@@ -21,14 +21,14 @@ from node.config import Config
 from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.recovery import NotRecovered, Rebuilt, check_has_database, holds_own_key
 from storage import keys
+from storage.conversion.format_upgrade import reading_rows
+from storage.conversion.map_conversion import write_new_maps
 from storage.database import directory
 from storage.database.engine import Batch, Engine, RaftRows
 from storage.database.sync_mark import read_mark
 from storage.erasure.erased_ranges import under
 from storage.errors import StoreDamaged
 from storage.store import Store
-from storage.versions.format_upgrade import reading_rows
-from storage.versions.map_conversion import write_new_maps
 
 _BATCH_SIZE_BYTES = 4 << 20
 

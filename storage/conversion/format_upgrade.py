@@ -12,13 +12,13 @@ import msgspec
 
 from stele.format.errors import FormatError
 from storage import keys, rows
+from storage.conversion import map_conversion
+from storage.conversion.format_packing import UNPACKED_FORMATS, pack
 from storage.database.engine import Batch, Engine
-from storage.erasure.erased_counts import ErasedTally
 from storage.erasure.erased_ranges import under
 from storage.errors import InvariantBroken
-from storage.versions import map_conversion
+from storage.journal.erased_counts import ErasedTally
 from storage.versions.command_versions import LATEST_VERSION
-from storage.versions.format_packing import UNPACKED_FORMATS, pack
 
 STORE_FORMAT = b"stele-store-16"
 """Format of all rows, including the Raft log's. It changes with any of them, so that a store of another
@@ -60,7 +60,7 @@ ROWS_REPORTED = 10_000
 """Rows between two calls of Progress."""
 
 COUNTS_AT_ONCE = 100_000
-"""How many counter rows (storage/erasure/erased_counts.py) an upgrade writes in one batch."""
+"""How many counter rows (storage/journal/erased_counts.py) an upgrade writes in one batch."""
 
 
 def why_unreadable(engine: Engine, formats: Container[bytes | None] = (STORE_FORMAT,)) -> str | None:

@@ -1,0 +1,1 @@
+"""Converts the stores of earlier formats to the current one."""
