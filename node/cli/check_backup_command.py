@@ -24,9 +24,9 @@ from node.restore.verifier import VerifierLost
 from stele.backup.chains import Source, choose, newest_of
 from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten
-from stele.cli.archives import required_archive
-from stele.cli.encryption import IdentityFiles
-from stele.cli.process import EXIT_BY_SIGNAL
+from stele.cli.backups.archives import required_archive
+from stele.cli.options.encryption import IdentityFiles
+from stele.cli.process.entry import EXIT_BY_SIGNAL
 from stele.encryption import EncryptionError, Identities
 from stele.format.times import format_time
 from stele.format.visible import make_visible

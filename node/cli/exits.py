@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stele.cli.exits import print_error_line
+from stele.cli.process.exits import print_error_line
 
 EXIT_OK = 0
 EXIT_FAILED = 1

@@ -13,10 +13,10 @@ import node
 from node.cli.exits import EXIT_OK, EXIT_USAGE, fail
 from node.cli.settings import ways_to_set
 from node.config import ConfigInvalid
-from stele.cli.argument_checks import check_values
-from stele.cli.process import exit_as_signalled
-from stele.cli.standard_streams import prepare_streams
-from stele.cli.usage_errors import describe_usage
+from stele.cli.process.argument_checks import check_values
+from stele.cli.process.entry import exit_as_signalled
+from stele.cli.process.standard_streams import prepare_streams
+from stele.cli.process.usage_errors import describe_usage
 
 COMMANDS = {
     "serve": ("serve_command:serve_app", "Run one node of a cluster until SIGTERM or SIGINT."),

@@ -28,11 +28,11 @@ from node.upkeep.recovery import NotRecovered, check_request, recover
 from stele.backup.chains import Source
 from stele.backup.repository import BackupInvalid, RepositoryFailed
 from stele.backup.restore import NotWritten
-from stele.cli.confirmation import is_agreed
-from stele.cli.encryption import IdentityFiles
-from stele.cli.exits import UsageError
-from stele.cli.process import EXIT_BY_SIGNAL
-from stele.cli.time_options import restore_point
+from stele.cli.options.encryption import IdentityFiles
+from stele.cli.options.time_options import restore_point
+from stele.cli.process.entry import EXIT_BY_SIGNAL
+from stele.cli.process.exits import UsageError
+from stele.cli.terminal.confirmation import is_agreed
 from stele.encryption import EncryptionError, Identities
 from stele.format.times import format_time, parse_time
 from stele.format.visible import make_visible

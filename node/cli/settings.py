@@ -12,8 +12,8 @@ from cyclopts import App, ArgumentCollection, CycloptsError, Parameter
 from cyclopts.config import Dict, Env
 
 from node.config import Config, ConfigInvalid
-from stele.cli.argument_checks import check_values
-from stele.cli.usage_errors import is_missing
+from stele.cli.process.argument_checks import check_values
+from stele.cli.process.usage_errors import is_missing
 from stele.common.text import decode
 
 _LOOK_ALIKES = "\u00a0\u2018\u2019\u201a\u201c\u201d\u201e\u2033"

@@ -57,7 +57,7 @@ def test_an_interrupted_load_is_finished(stele, books, monkeypatch):
     command, said = ("bulk", books.name, "t", "rows.csv"), []
     with monkeypatch.context() as patch:
         patch.setattr(Records, "_check_ending", Mock(side_effect=KeyboardInterrupt))
-        patch.setattr("stele.cli.bulk.complain", said.append)
+        patch.setattr("stele.cli.data.bulk.complain", said.append)
         with pytest.raises(KeyboardInterrupt):
             stele(*command)
     succeeds(stele(*command, *advised(REPEAT, said)))

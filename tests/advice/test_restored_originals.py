@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from stele import open as open_ledger
-from stele.cli.exits import Exit
+from stele.cli.process.exits import Exit
 from tests.commands import stele
 
 pytestmark = pytest.mark.system

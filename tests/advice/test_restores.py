@@ -169,5 +169,5 @@ def test_changes_of_an_unknown_ledger_point_to_the_acts(stele):
 
 
 def test_acts_on_ledgers_name_their_roles(stele):
-    with patch("stele.cli.changes.has_role", return_value=False):
+    with patch("stele.cli.journal.changes.has_role", return_value=False):
         assert "auditor or admin" in stele("changes", "$access", "--table", "ledgers").err

@@ -13,8 +13,8 @@ from stele.backup import follow
 from stele.backup.archive import Archive
 from stele.backup.chains import read_chains
 from stele.backup.repository import Repository
-from stele.cli import archives
-from stele.cli.connection import Session
+from stele.cli.backups import archives
+from stele.cli.options.connection import Session
 from stele.client import BlockingClient
 from stele.format.times import format_time
 from storage.store import Store

@@ -16,7 +16,8 @@ from stele.backup import follow
 from stele.backup.archive import SegmentName
 from stele.backup.chains import Base, Chain, history_ends
 from stele.backup.repository import ChainLink, Repository
-from stele.cli import archives, backups
+from stele.cli.backups import archives
+from stele.cli.backups import commands as backups
 from stele.format.times import datetime_of, format_time
 from tests.advice.following import advised
 from tests.archive.archiving import now, segments_in, steled, succeeds

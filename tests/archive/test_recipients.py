@@ -13,7 +13,7 @@ import pytest
 from stele.backup import follow
 from stele.backup.archive import Archive
 from stele.backup.repository import Repository
-from stele.cli import archives
+from stele.cli.backups import archives
 from stele.common.errors import UsageError
 from stele.encryption import Identities
 from tests.advice.following import advised

@@ -91,7 +91,7 @@ def test_an_expiry_is_reported_when_a_rule_for_erasures_is_added(
         return True
 
     if is_late:
-        monkeypatch.setattr("stele.cli.approvals.is_confirmed", expire)
+        monkeypatch.setattr("stele.cli.access.approvals.is_confirmed", expire)
     else:
         days = "--keep-days", "0", "--erase-after-days", "1"
         assert stele("retention", "set", ledger, "t", *days, "--yes").code == 0

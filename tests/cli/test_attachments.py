@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from stele.cli.exits import Exit
+from stele.cli.process.exits import Exit
 from storage.check import fsck
 from tests.node.served import ServedNode
 from tests.releases import ROLLING, python, tree_of

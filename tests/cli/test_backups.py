@@ -439,7 +439,7 @@ def test_a_second_restore_replaces_the_first(
     repository = Repository(str(backups))
     abandoned = {"recoveries": ("n3-100", "n4-200"), "applied_index": 10**9}
     repository.complete(msgspec.structs.replace(repository.get(None), **abandoned))
-    monkeypatch.setattr("stele.cli.backup_copies._recoveries", lambda client: ("n5-300",))
+    monkeypatch.setattr("stele.cli.backups.copies._recoveries", lambda client: ("n5-300",))
     made = stele("backup", "create", backups, "-o", "json")
     assert repository.get(None).id == made.json["id"]
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from stele.cli import change_search
+from stele.cli.journal import change_search
 from stele.client import BlockingClient, BlockingLedger, Invalid, Rows
 from stele.client.queries.changes import COLUMNS, ChangeFilter, bound_of
 from stele.wire.acts import FILES_UNMATCHED

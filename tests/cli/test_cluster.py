@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from aiohttp import web
 
-from stele.cli import waiting
+from stele.cli.terminal import waiting
 from tests.cli.conftest import Stele
 from tests.client.served import problem, serving
 

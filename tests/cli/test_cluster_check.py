@@ -15,11 +15,11 @@ import pytest
 from msgspec import structs
 
 from stele.backup.repository import Repository, RepositoryFailed
-from stele.cli.cluster_checks import judge, lacks_outside_evidence
-from stele.cli.connection import Connection
-from stele.cli.diagnostics import Diagnostics, gather_diagnostics
+from stele.cli.cluster.checks import judge, lacks_outside_evidence
+from stele.cli.cluster.diagnostics import Diagnostics, gather_diagnostics
+from stele.cli.cluster.metric_samples import Sample
 from stele.cli.main import run
-from stele.cli.metric_samples import Sample
+from stele.cli.options.connection import Connection
 from stele.client import Forbidden
 from stele.wire.cluster import Readiness
 from tests.cli.conftest import Stele

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from stele.cli.connection import Connection
+from stele.cli.options.connection import Connection
 from stele.client import SteleError
 from stele.client.transport.route import Route
 from stele.format.api_token import new_token

@@ -8,8 +8,8 @@ from uuid import uuid4
 import msgspec
 import pytest
 
-from stele.cli.erasures import parse_versions
-from stele.cli.exits import UsageError
+from stele.cli.erasures.commands import parse_versions
+from stele.cli.process.exits import UsageError
 from stele.client import Erasure, Ledger
 from stele.client.erasure.versions import Erasures
 from stele.client.tables.retention import Retentions

@@ -253,7 +253,7 @@ def test_a_retention_that_cannot_be_undone_is_confirmed(
     assert (declined.code, "within minutes: 0 " in declined.err) == (1, True), declined.err
     assert stele("retention", "show", ledger, "t", "-o", "json").json["keep_days"] is None
     with monkeypatch.context() as later:
-        later.setattr("stele.cli.retention.datetime", _InThreeDays)
+        later.setattr("stele.cli.erasures.retention.datetime", _InThreeDays)
         later.setattr("sys.stdin", _Terminal("n\n"))
         assert "within minutes: 1 " in stele(*setting, "0", "--erase-after-days", "1").err
     monkeypatch.setattr("sys.stdin", _Terminal("y\n"))

@@ -16,8 +16,9 @@ import pytest
 from node.ledger.indexing import Indexing
 from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
-from stele.cli import imports, verification
-from stele.cli.exits import Exit
+from stele.cli.journal import imports
+from stele.cli.process.exits import Exit
+from stele.cli.proofs import verification
 from stele.client import BlockingLedger
 from stele.format.canonical import canonicalize
 from storage.apply.imported import import_blocks

@@ -14,9 +14,9 @@ import stele as package
 from stele.audit.journal_copy import CopyDamaged, JournalCopy
 from stele.backup.repository import Repository, RepositoryFailed
 from stele.backup.restore import NotWritten, restore
-from stele.cli.argument_checks import check_values
 from stele.cli.main import build_app
 from stele.cli.offline.main import main as verify_offline
+from stele.cli.process.argument_checks import check_values
 from stele.client import BlockingClient, CheckpointFile, FolderUnusable, Invalid
 from stele.client.transport.local import endpoint_of
 from stele.common.errors import InputError, UsageError

@@ -10,7 +10,7 @@ from functools import partial
 
 import pytest
 
-from stele.cli.token_file import TokenFile
+from stele.cli.options.token_file import TokenFile
 from stele.client import BlockingClient, Client, Invalid, Unauthenticated
 from stele.format.api_token import key_id_of, new_token
 from tests.cli.conftest import start

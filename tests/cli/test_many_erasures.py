@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from node.ledger.own_ledgers import WRITTEN_BY
-from stele.cli.reports import _uncleared
+from stele.cli.proofs.reports import _uncleared
 from stele.format.erasure import erasure_information_bytes
 from stele.journal.importing import _resumable
 from stele.period.journals import Tally

@@ -6,7 +6,7 @@ import pytest
 
 from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log
 from node.upkeep.recovery import recover
-from stele.cli.exits import Exit
+from stele.cli.process.exits import Exit
 from tests.node.served import ServedNode
 
 pytestmark = pytest.mark.system

@@ -10,7 +10,7 @@ from decimal import Decimal
 
 import pytest
 
-from stele.cli.output import Printer
+from stele.cli.terminal.output import Printer
 
 DECEPTIVE = "a\x1b[31m\u202e\n"
 

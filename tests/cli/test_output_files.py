@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.cli.exits import Exit
+from stele.cli.process.exits import Exit
 from stele.key_files.private_keys import encode_private_key
 
 pytestmark = pytest.mark.system

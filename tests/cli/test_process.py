@@ -252,5 +252,5 @@ def test_watch_does_not_resume_after_a_change_that_it_could_not_print(
         return {}
 
     assert stele("document", "put", ledger, "t", "k", "{}").code == 0
-    monkeypatch.setattr("stele.cli.watch.item_of", until_full)
+    monkeypatch.setattr("stele.cli.journal.watch.item_of", until_full)
     assert f"--after {first['position']}" in stele("watch", ledger, "--from", "0").err

@@ -5,7 +5,7 @@ import os
 
 import pytest
 
-from stele.cli import reverts
+from stele.cli.data import reverts
 from stele.client import BlockingClient, Delete, Put
 from tests.node.guarded import Guarded
 

@@ -13,7 +13,7 @@ from chaos.checkers.traces import files_with
 from node.upkeep.backdating import Backdating
 from node.upkeep.clocks import Clocks
 from node.upkeep.recovery import recover
-from stele.cli import subjects
+from stele.cli.erasures import subjects
 from stele.client import BlockingClient, Gone
 from tests.client.conftest import url_of
 from tests.cluster.files import unique_text

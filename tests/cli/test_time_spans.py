@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from stele.cli.time_options import as_of_time, restore_point
+from stele.cli.options.time_options import as_of_time, restore_point
 from stele.common.time_spans import parse_span
 from stele.format.errors import InvalidTime
 

@@ -220,6 +220,6 @@ def test_readable_output_names_what_was_trusted(
     assert stele(*get, "--policy", policy, "-o", "json").err == ""
     piped = stele(*get, "--proof")
     assert ("first use" in piped.err, "policy" in piped.err, "proof" in piped.out) == (True, False, True)
-    monkeypatch.setattr("stele.cli.output.Printer.is_narrow", True)
+    monkeypatch.setattr("stele.cli.terminal.output.Printer.is_narrow", True)
     assert "proof" not in stele(*get, "--proof").out
     assert stele("policy", "make", ledger, "--required", "9").code == 2

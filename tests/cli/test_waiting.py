@@ -6,8 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from stele.cli import waiting
-from stele.cli.erasures import wait_for_replicas
+from stele.cli.erasures.commands import wait_for_replicas
+from stele.cli.terminal import waiting
 from stele.client import ErasureReplica, MemberStatus, Unavailable
 
 ADVANCING = {

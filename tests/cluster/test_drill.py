@@ -12,9 +12,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from stele.cli.demo_client import DemoNode
+from stele.cli.drill.demo_client import DemoNode
+from stele.cli.drill.tamper_checks import serves
 from stele.cli.main import run
-from stele.cli.tamper_checks import serves
 from stele.client import BlockingClient
 from storage.check import fsck
 from tests.cluster.cluster import Cluster

@@ -16,7 +16,7 @@ from consensus.wire.tls import CredentialFiles, MutualTls
 from node import certificates
 from node.certificates import Validity, credential_files, new_authority, new_member
 from node.trust.timestamping import read_authorities
-from stele.cli.connection import Connection
+from stele.cli.options.connection import Connection
 from stele.common.files import write_private
 from stele.key_files.private_keys import encode_private_key, read_private_keys
 

@@ -20,7 +20,7 @@ import pytest
 import yaml  # type: ignore[import-untyped]
 
 from node.api.v1.routes import ROUTES
-from stele.cli import gateways
+from stele.cli.connectors import gateways
 from tests.deploy.commands import parsed
 from tests.house.tree import ROOT
 from tests.kubernetes import ADMIN_TOKEN, control_plane

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from stele.cli.diagnostics import gather_diagnostics
+from stele.cli.cluster.diagnostics import gather_diagnostics
 from stele.cli.main import run
 from tests.cli.test_cluster_check import flags, installed
 from tests.deploy.test_chart import CHECKPOINTS, checkpoints_pod, helm, programs, render

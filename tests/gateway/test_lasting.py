@@ -11,7 +11,7 @@ import pytest
 import trustme
 from prometheus_client import CollectorRegistry
 
-from stele.cli.server_tls import ServerTls
+from stele.cli.connectors.server_tls import ServerTls
 from stele.client import BlockingClient, Invalid, TrustPolicy
 from stele.query.postgres.constraints import Unique
 from stele.query.syntax.declarations import parse_declaration

@@ -20,8 +20,8 @@ TO_STELE = {
     "node/console/own_api.py": 1,
     "node/demo/cluster.py": 2,
     "node/own_node.py": 1,
-    "sdk/stele/cli/console_proxy.py": 1,
-    "sdk/stele/cli/tamper_checks.py": 2,
+    "sdk/stele/cli/console/proxy.py": 1,
+    "sdk/stele/cli/drill/tamper_checks.py": 2,
     "sdk/stele/client/transport/connections.py": 1,
 }
 """The number of clients that connect to nodes, and so must not take HTTPS_PROXY."""
@@ -59,7 +59,7 @@ READ_MESSAGES = {
     "sdk/typescript/src/client/read-set.ts": "the conflicts that released commands store",
     "sdk/stele/wire/problem_rules.py": "problems of nodes up to 0.3.0",
     "sdk/stele/period/copying.py": "an unknown field, as nodes up to 0.4.0 report it",
-    "sdk/stele/cli/queries.py": "warnings, which the API sends as plain texts",
+    "sdk/stele/cli/data/queries.py": "warnings, which the API sends as plain texts",
 }
 """The files that may search the text of a message, and whose messages they read."""
 

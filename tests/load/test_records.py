@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stele.cli.exits import complain
+from stele.cli.process.exits import complain
 from stele.client.bulk.lines import chunks_of
 from stele.load import InputError, LoadOptions, Records, UsageError
 from stele.load.keys import key_rule

@@ -17,7 +17,7 @@ import aiohttp
 import pytest
 
 import stele
-from stele.cli.console_proxy import serving_console
+from stele.cli.console.proxy import serving_console
 from tests.commands import stele as command
 from tests.local.processes import end_node
 from tests.node.console.browser import Watched, started_browser

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 import stele
-from stele.cli.drill_rewrite import play
-from stele.cli.drill_sandbox import DrillFailed, open_sandbox
-from stele.cli.exits import Exit
+from stele.cli.drill.rewrite import play
+from stele.cli.drill.sandbox import DrillFailed, open_sandbox
 from stele.cli.main import run
+from stele.cli.process.exits import Exit
 from stele.common.child_process import module_command
 from storage.check import fsck
 from tests.local.processes import end_node, processes_in

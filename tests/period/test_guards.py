@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from node.problems import Problem
-from stele.cli import periods as commands
+from stele.cli.series import periods as commands
 from stele.client import Client, Conflict, Forbidden, Invalid, Put
 from stele.client.queries.postgres import Statement
 from stele.journal.exporting import export_journal

@@ -6,8 +6,8 @@ import json
 import pytest
 
 from chaos.checkers.traces import files_with
-from stele.cli.connection import Session
-from stele.cli.uncertain_files import list_uncertain
+from stele.cli.data.uncertain_files import list_uncertain
+from stele.cli.options.connection import Session
 from stele.client import BlockingClient, Gone, TrustPolicy
 from stele.format.attachment import CHUNK_SIZE_BYTES
 from tests.background_work import until_erased

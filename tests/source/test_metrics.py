@@ -5,7 +5,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from stele.cli.running import run_until_stopped
+from stele.cli.process.running import run_until_stopped
 from stele.client import Conflict
 from stele.source.metrics import Metrics
 from tests.ports import free_port

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from stele.cli.exits import Exit
+from stele.cli.process.exits import Exit
 from stele.client import BlockingClient
 from tests.commands import stele
 from tests.forks import running_stele

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import psycopg
 import pytest
 
-from stele.cli.exits import Exit
 from stele.cli.main import run
+from stele.cli.process.exits import Exit
 from stele.client import BlockingClient, Invalid
 from tests import releases
 from tests.cluster.members import LEDGER, Members

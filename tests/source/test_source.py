@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from stele.cli.exits import Exit
 from stele.cli.main import run
+from stele.cli.process.exits import Exit
 from stele.client import BlockingClient
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.waiting import eventually

@@ -21,7 +21,7 @@ from node.cli.init_command import first_token_of
 from node.trust.keys.signing_keys import load_log_keys
 from stele.audit.checkpoint_place import CheckpointPlace
 from stele.backup.repository import Repository
-from stele.cli.cluster import Check
+from stele.cli.cluster.commands import Check
 from stele.format.api_token import key_id_of
 from tests.commands import stele, steled
 from tests.sink.lake import rows

@@ -8,11 +8,11 @@ from inspect import signature
 from cyclopts import App, CycloptsError, Group
 
 from stele import __version__
-from stele.cli.argument_checks import check_values
-from stele.cli.exits import Exit, complain
-from stele.cli.process import exit_code_of, run_process
-from stele.cli.start_up import import_command
-from stele.cli.usage_errors import describe_usage
+from stele.cli.process.argument_checks import check_values
+from stele.cli.process.entry import exit_code_of, run_process
+from stele.cli.process.exits import Exit, complain
+from stele.cli.process.start_up import import_command
+from stele.cli.process.usage_errors import describe_usage
 from stele.common.copies import warning_of_copies
 from stele.common.system import IS_UNIX, needs_unix
 
@@ -26,56 +26,86 @@ Exit codes: 0 ok, 1 error, 2 usage, 3 not found, 4 refused by the state of the l
 
 
 COMMANDS = {
-    "ledger": ("ledgers:ledger_app", "Create, list and delete ledgers."),
-    "table": ("ledgers:table_app", "Create, declare, list and drop tables."),
-    "index": ("indexes:index_app", "Create, list and drop indexes of tables, and get advice on them."),
+    "ledger": ("definitions.ledgers:ledger_app", "Create, list and delete ledgers."),
+    "table": ("definitions.ledgers:table_app", "Create, declare, list and drop tables."),
+    "index": (
+        "definitions.indexes:index_app",
+        "Create, list and drop indexes of tables, and get advice on them.",
+    ),
     "schema": ("schema:schema_app", "Show a ledger's definitions as a script, or apply scripts."),
-    "document": ("documents:document_app", "Write and read documents."),
-    "attachment": ("attachments:attachment_app", "Attach files to documents, list and download them."),
-    "transaction": ("transactions:transaction_app", "Show transactions."),
-    "erasure": ("subjects:erasure_app", "Erase the content of revisions permanently, and show the progress."),
-    "block": ("journal:block_app", "Show the blocks of a journal."),
-    "checkpoint": ("journal:checkpoint_app", "Signed checkpoints of a journal."),
-    "proof": ("journal:proof_app", "Merkle proofs of a journal."),
-    "receipt": ("receipts:receipt_app", "Receipts: proofs in one file that anybody can check offline."),
-    "report": ("reports:report_app", "Reports for auditors: what was verified, and events in a period."),
-    "retention": ("retention:retention_app", "How long the contents of a table are kept."),
-    "hold": ("holds:hold_app", "Holds, which keep contents until they are released."),
-    "period": ("periods:period_app", "Keep a log in a ledger for each day, month or year."),
-    "approval": ("approvals:approval_app", "Require several people to approve writes and erasures."),
-    "policy": ("policies:policy_app", "Trust policies: the signatures that a checkpoint must have."),
-    "cluster": ("cluster:cluster_app", "Show the cluster, change its members, transfer its leadership."),
-    "token": ("access_control:token_app", "Make, list and revoke API tokens."),
-    "grant": ("access_control:grant_app", "Grant roles to principals, and revoke them."),
-    "drill": ("drill:drill_app", "Forge or damage a sample ledger, and see what detects it."),
-    "import": ("imports:import_app", "Import an export into another cluster."),
-    "query": ("queries:query", "Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …"),
+    "document": ("data.documents:document_app", "Write and read documents."),
+    "attachment": ("data.attachments:attachment_app", "Attach files to documents, list and download them."),
+    "transaction": ("data.transactions:transaction_app", "Show transactions."),
+    "erasure": (
+        "erasures.subjects:erasure_app",
+        "Erase the content of revisions permanently, and show the progress.",
+    ),
+    "block": ("journal.commands:block_app", "Show the blocks of a journal."),
+    "checkpoint": ("journal.commands:checkpoint_app", "Signed checkpoints of a journal."),
+    "proof": ("journal.commands:proof_app", "Merkle proofs of a journal."),
+    "receipt": (
+        "proofs.receipts:receipt_app",
+        "Receipts: proofs in one file that anybody can check offline.",
+    ),
+    "report": (
+        "proofs.reports:report_app",
+        "Reports for auditors: what was verified, and events in a period.",
+    ),
+    "retention": ("erasures.retention:retention_app", "How long the contents of a table are kept."),
+    "hold": ("erasures.holds:hold_app", "Holds, which keep contents until they are released."),
+    "period": ("series.periods:period_app", "Keep a log in a ledger for each day, month or year."),
+    "approval": ("access.approvals:approval_app", "Require several people to approve writes and erasures."),
+    "policy": ("proofs.policies:policy_app", "Trust policies: the signatures that a checkpoint must have."),
+    "cluster": (
+        "cluster.commands:cluster_app",
+        "Show the cluster, change its members, transfer its leadership.",
+    ),
+    "token": ("access.access_control:token_app", "Make, list and revoke API tokens."),
+    "grant": ("access.access_control:grant_app", "Grant roles to principals, and revoke them."),
+    "drill": ("drill.commands:drill_app", "Forge or damage a sample ledger, and see what detects it."),
+    "import": ("journal.imports:import_app", "Import an export into another cluster."),
+    "query": ("data.queries:query", "Run a PartiQL statement: SELECT … FROM … WHERE …, or UPDATE … SET …"),
     "changes": (
-        "changes:changes",
+        "journal.changes:changes",
         "Show what changed, when, and who changed it, as far as you may see it.",
     ),
-    "transact": ("transactions:transact", "Commit a transaction over several documents: all of it, or none."),
-    "bulk": ("bulk:bulk", "Load many documents from CSV, JSON, xlsx or Parquet."),
+    "transact": (
+        "data.transactions:transact",
+        "Commit a transaction over several documents: all of it, or none.",
+    ),
+    "bulk": ("data.bulk:bulk", "Load many documents from CSV, JSON, xlsx or Parquet."),
     "watch": (
-        "watch:watch",
+        "journal.watch:watch",
         "Print each change as it is committed, one block per line of JSON, until Ctrl-C.",
     ),
-    "sink": ("sinks:sink_app", "Copy changes to Delta Lake, Kafka or a webhook as they are committed."),
-    "source": ("sources:source_app", "Record the changes of a PostgreSQL database in a ledger."),
-    "gateway": ("gateways:gateway_app", "Serve clients of PostgreSQL, or receive logs."),
-    "export": ("journal:export", "Export the journal as NDJSON, which `stele verify --file` checks offline."),
-    "verify": ("verification:verify", "Verify a whole journal, or a receipt."),
-    "audit": ("audit:audit", "Audit a ledger: check every block, version, state root and signed checkpoint."),
-    "witness": ("witness:witness", "Run a witness (C2SP tlog-witness), which cosigns append-only logs."),
-    "whoami": ("access_control:whoami", "Show the principal of the token, its groups and its roles."),
-    "top": ("top:top", "Show nodes by zone, their throughput and their alarms, until q or Ctrl-C."),
-    "usage": ("usage:usage", "Show the storage used by each ledger, or by each table of one."),
+    "sink": (
+        "connectors.sinks:sink_app",
+        "Copy changes to Delta Lake, Kafka or a webhook as they are committed.",
+    ),
+    "source": ("connectors.sources:source_app", "Record the changes of a PostgreSQL database in a ledger."),
+    "gateway": ("connectors.gateways:gateway_app", "Serve clients of PostgreSQL, or receive logs."),
+    "export": (
+        "journal.commands:export",
+        "Export the journal as NDJSON, which `stele verify --file` checks offline.",
+    ),
+    "verify": ("proofs.verification:verify", "Verify a whole journal, or a receipt."),
+    "audit": (
+        "proofs.audit:audit",
+        "Audit a ledger: check every block, version, state root and signed checkpoint.",
+    ),
+    "witness": (
+        "proofs.witness:witness",
+        "Run a witness (C2SP tlog-witness), which cosigns append-only logs.",
+    ),
+    "whoami": ("access.access_control:whoami", "Show the principal of the token, its groups and its roles."),
+    "top": ("cluster.top:top", "Show nodes by zone, their throughput and their alarms, until q or Ctrl-C."),
+    "usage": ("definitions.usage:usage", "Show the storage used by each ledger, or by each table of one."),
     "shell": ("shell.command:shell", "Run PartiQL statements interactively or from a script."),
     "console": (
-        "console:console",
+        "console.command:console",
         "Serve a folder's web console until Ctrl-C, or print the address of a cluster's.",
     ),
-    "backup": ("backups:backup_app", "Back up the cluster, and restore backups."),
+    "backup": ("backups.commands:backup_app", "Back up the cluster, and restore backups."),
 }
 """Maps each command to its `module:attribute` and its help summary.
 
@@ -142,7 +172,7 @@ def run(arguments: Sequence[str]) -> int:
         return Exit.USAGE
     except Exception as error:
         # Imported here, because it imports the client, which --version and --help do not need.
-        from stele.cli.failures import FAILURES, describe, exit_of
+        from stele.cli.process.failures import FAILURES, describe, exit_of
 
         if not isinstance(error, FAILURES):
             raise

@@ -17,7 +17,7 @@ from node import certificates
 from node.access.first_token import first_token_of
 from node.service.statement_reads import StatementReads
 from stele.cli import main
-from stele.cli.token_file import TokenFile
+from stele.cli.options.token_file import TokenFile
 from stele.client import BlockingClient, Client, Unauthenticated
 from stele.common.files import write_private
 from stele.format.api_token import key_id_of, new_token

@@ -12,7 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from node.api.v1 import approval_views
-from stele.cli import reviews
+from stele.cli.access import reviews
 from stele.client import ApprovalRule, BlockingClient, Conflict
 from stele.format.note import SigningKey
 from stele.format.signing import sign_statement

@@ -4,7 +4,7 @@
 
 from collections import Counter
 
-from stele.cli.exits import Exit
+from stele.cli.process.exits import Exit
 from tests.source.migrations.schema import SECRET
 from tests.source.migrations.traced import TABLE as TRACED
 

@@ -9,7 +9,7 @@ from tests.forks import STELE, Template
 WATCH_INTERVAL_S = 0.25
 """Shorter than the source's own, so that it sees more states of a migration."""
 _SETUP = f"""
-import stele.cli.failures, stele.cli.main, stele.cli.sources
+import stele.cli.process.failures, stele.cli.main, stele.cli.connectors.sources
 import stele.source.compare, stele.source.postgres, stele.source.watcher
 stele.source.watcher.INTERVAL_S = {WATCH_INTERVAL_S}
 """

@@ -10,7 +10,7 @@ from contextlib import closing, suppress
 
 from psycopg2.errors import ObjectNotInPrerequisiteState as UpdateRefused
 
-from stele.cli.exits import Exit
+from stele.cli.process.exits import Exit
 from stele.source.errors import NotReady
 from tests.source.migrations import checks, traced
 from tests.source.migrations.commands import WATCH_INTERVAL_S

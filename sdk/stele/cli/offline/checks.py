@@ -15,11 +15,11 @@ from typing import Any
 import msgspec
 from msgspec import UNSET
 
-from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.offline.cosigned import cosigned_item, finish_rows
 from stele.cli.offline.inputs import read_authorities, read_text
 from stele.cli.offline.report import file_members, receipt_item
-from stele.cli.output import Format, Printer
+from stele.cli.process.exits import InputError, UsageError, complain
+from stele.cli.terminal.output import Format, Printer
 from stele.common.time_spans import parse_span
 from stele.format.errors import InvalidTime
 from stele.verify.answer import is_cosigned

@@ -9,8 +9,8 @@ from typing import Any
 
 from msgspec import Raw, to_builtins
 
-from stele.cli.exits import complain
-from stele.cli.output import escaped
+from stele.cli.process.exits import complain
+from stele.cli.terminal.output import escaped
 from stele.common.cells import cell_text, csv_line
 from stele.common.errors import InputError
 from stele.format.wording import plural

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from stele.cli.exits import Exit, UsageError
-from stele.cli.output import escaped
+from stele.cli.process.exits import Exit, UsageError
+from stele.cli.terminal.output import escaped
 from stele.verify.errors import InvalidPolicy, InvalidVerifierKey, NewerFormat, NotChecked, VerificationError
 
 

@@ -8,12 +8,12 @@ from pathlib import Path
 from typing import Any, NoReturn, get_args
 
 from stele import __version__
-from stele.cli.exits import InputError, UsageError, complain
 from stele.cli.offline.checks import Demands, verify_receipt_file
 from stele.cli.offline.failures import message_of, offline_exit_of
 from stele.cli.offline.inputs import read_policy
-from stele.cli.output import Format
-from stele.cli.process import exit_code_of, run_process
+from stele.cli.process.entry import exit_code_of, run_process
+from stele.cli.process.exits import InputError, UsageError, complain
+from stele.cli.terminal.output import Format
 from stele.common.local_paths import local_path
 from stele.verify.errors import VerificationError
 

@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec import UNSET
 
-from stele.cli.exits import InputError
+from stele.cli.process.exits import InputError
 from stele.format.names import table_name
 from stele.verify import shape
 from stele.verify.attachment import files_in

@@ -8,9 +8,9 @@ from pathlib import Path
 
 from cyclopts import App
 
-from stele.cli.connection import CONNECTION, Connection, Unverified
-from stele.cli.exits import Exit, complain
-from stele.cli.failures import describe, exit_of
+from stele.cli.options.connection import CONNECTION, Connection, Unverified
+from stele.cli.process.exits import Exit, complain
+from stele.cli.process.failures import describe, exit_of
 from stele.cli.schema.printing import omissions, script_of
 from stele.client import SteleError
 from stele.client.schema.deployment import Deployment

@@ -8,12 +8,12 @@ from typing import Annotated
 
 from cyclopts import Parameter
 
-from stele.cli.connection import SESSION, Session, Unverified
-from stele.cli.exits import Exit, InputError, UsageError, complain
-from stele.cli.failures import describe, exit_of
-from stele.cli.queries import QueryTimeout
+from stele.cli.data.queries import QueryTimeout
+from stele.cli.options.connection import SESSION, Session, Unverified
+from stele.cli.options.signing_keys import AUTHOR, Author
+from stele.cli.process.exits import Exit, InputError, UsageError, complain
+from stele.cli.process.failures import describe, exit_of
 from stele.cli.shell.shell import Leave, Shell
-from stele.cli.signing_keys import AUTHOR, Author
 from stele.client import SteleError
 from stele.client.queries.script import steps_of
 from stele.load.sources import STANDARD_INPUT, opened

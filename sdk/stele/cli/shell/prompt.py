@@ -17,7 +17,7 @@ from prompt_toolkit.history import FileHistory, History, InMemoryHistory
 from prompt_toolkit.lexers import Lexer
 from prompt_toolkit.styles import Style
 
-from stele.cli.exits import complain
+from stele.cli.process.exits import complain
 from stele.cli.shell.shell import Shell
 from stele.client.queries.script import is_complete
 from stele.client.trust.memory import state_path

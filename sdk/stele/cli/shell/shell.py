@@ -11,12 +11,8 @@ from contextlib import nullcontext
 from time import perf_counter
 from typing import Any, NamedTuple, get_args
 
-from stele.cli.connection import Session
-from stele.cli.documents import print_history
-from stele.cli.exits import UsageError, complain
-from stele.cli.ledgers import TABLE_COLUMNS
-from stele.cli.output import Format, Printer, item_of
-from stele.cli.queries import (
+from stele.cli.data.documents import print_history
+from stele.cli.data.queries import (
     StreamedRows,
     VerifiedRows,
     can_be_proved,
@@ -27,10 +23,14 @@ from stele.cli.queries import (
     showing_warnings,
     timeout_for,
 )
-from stele.cli.query_progress import QueryProgress
+from stele.cli.data.query_progress import QueryProgress
+from stele.cli.definitions.ledgers import TABLE_COLUMNS
+from stele.cli.options.connection import Session
+from stele.cli.options.time_options import as_of_time
+from stele.cli.process.exits import UsageError, complain
+from stele.cli.proofs.verdicts import at_checkpoint, report_verified
 from stele.cli.shell.pager import paged
-from stele.cli.time_options import as_of_time
-from stele.cli.verdicts import at_checkpoint, report_verified
+from stele.cli.terminal.output import Format, Printer, item_of
 from stele.client import BlockingClient, BlockingLedger, BlockingTransaction, NotFound
 from stele.client.queries.script import Step, check_alone
 from stele.format.wording import plural

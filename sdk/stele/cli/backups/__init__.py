@@ -1,0 +1,1 @@
+"""`stele backup`: backups and the log archive."""

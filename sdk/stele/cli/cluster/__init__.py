@@ -1,0 +1,1 @@
+"""`stele cluster` and `stele top`."""

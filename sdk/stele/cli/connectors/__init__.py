@@ -1,0 +1,1 @@
+"""Commands that connect a ledger to other systems: sinks, sources and gateways."""

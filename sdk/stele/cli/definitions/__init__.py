@@ -1,0 +1,1 @@
+"""Commands that define ledgers, tables and indexes, and show their storage."""

@@ -1,0 +1,1 @@
+"""`stele drill`: forge or damage a sample ledger, and show what detects it."""

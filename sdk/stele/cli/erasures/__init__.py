@@ -1,0 +1,1 @@
+"""Commands that erase contents, and the retention and holds that prevent it."""

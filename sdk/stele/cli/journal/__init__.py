@@ -1,0 +1,1 @@
+"""Commands that show, export, import and move a ledger's journal."""

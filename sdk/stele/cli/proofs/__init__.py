@@ -1,0 +1,1 @@
+"""Commands that verify a ledger, and that make receipts, reports and trust policies."""

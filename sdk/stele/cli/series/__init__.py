@@ -1,0 +1,1 @@
+"""`stele period`, and the option --series of other commands."""

@@ -1,0 +1,1 @@
+"""Results, progress and questions on the terminal."""
