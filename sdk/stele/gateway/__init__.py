@@ -1,7 +1,7 @@
 """A gateway that speaks the protocol of PostgreSQL to its clients, and HTTP to the cluster.
 
-A `conversation` handles a connection's messages, `execution` runs its statements, and `transactions` decides
-when they commit. The package keeps these invariants:
+A `conversation` handles a connection's messages, `execution` runs its statements by their `kinds`, and
+`transactions` decides when they commit. The package keeps these invariants:
 
 1. The gateway has no rights of its own. Each connection has a client with its user's token, and the nodes
    decide what it may do (`login`).

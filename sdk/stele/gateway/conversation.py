@@ -12,7 +12,6 @@ from pygwire import messages as pg
 from stele.gateway import binary
 from stele.gateway.catalogue import Catalogue
 from stele.gateway.channel import Channel
-from stele.gateway.copy import statement as copy
 from stele.gateway.copy.transfer import Transfer
 from stele.gateway.errors import (
     EXPECTED,
@@ -25,13 +24,13 @@ from stele.gateway.errors import (
     refusal_of,
 )
 from stele.gateway.execution import Executor
+from stele.gateway.kinds import Kind
 from stele.gateway.limits import SMALL_SIZE_BYTES
 from stele.gateway.messages import decode, text_of
 from stele.gateway.metrics import Metrics
-from stele.gateway.prepared import Columns, Portal, Prepared
+from stele.gateway.prepared import Columns, Portal
 from stele.gateway.scanning import split
 from stele.gateway.session import Session
-from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire.postgres import OUTCOME_UNKNOWN
 
 _COPYING = "dcf"
@@ -175,14 +174,6 @@ class Conversation:
         timeout_s = self._session.settings.duration_s("statement_timeout")
         return self._session.cancellation.statement(timeout_s, self._channel.has_left)
 
-    def _prepare(self, text: str, parameter_oids: Sequence[int] = ()) -> Prepared:
-        if not copy.is_copy(text):
-            return self._executor.prepare(text, self._offset, parameter_oids)
-        copy.parse(text, self._offset)
-        prepared = Prepared(text, self._offset, [*parameter_oids], columns=())
-        self._executor.check_runnable(prepared)
-        return prepared
-
     async def _query(self, text: str) -> None:
         self._registry.close_statement("")
         await self._registry.close_portal("")
@@ -194,9 +185,9 @@ class Conversation:
         for offset, each in statements[1:]:  # The first one fails before anything has run.
             async with self._interruptible():
                 await asyncio.sleep(0)  # Other connections, and a CancelRequest, get a turn.
-                await (self._transfer if copy.is_copy(each) else self._executor).check_syntax(each, offset)
+                await self._executor.check_syntax(each, offset)
         for number, (self._offset, each) in enumerate(statements, 1):
-            prepared = self._prepare(each)
+            prepared = self._executor.prepare(each, self._offset)
             if prepared.parameter_oids:
                 raise Refusal("42P02", f"there is no parameter ${len(prepared.parameter_oids)}")
             portal, is_last = Portal(prepared), number == len(statements)
@@ -215,7 +206,7 @@ class Conversation:
         if len(statements) > 1:
             raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
         self._offset, text = statements[0] if statements else (0, "")
-        prepared = self._prepare(text, message.param_types)
+        prepared = self._executor.prepare(text, self._offset, message.param_types)
         if prepared.columns is None and (message.statement or await self._channel.next_kind() != "B"):
             async with self._interruptible():
                 await self._executor.describe(prepared)
@@ -289,7 +280,7 @@ class Conversation:
         portal.owes_description = described is portal
         if described is not None and described is not portal:
             await self._send_portal_description(described)
-        if not portal.statement.text:
+        if portal.statement.kind is Kind.EMPTY:
             await self._session.ping()
             self._channel.send(pg.EmptyQueryResponse())
             return
@@ -304,7 +295,7 @@ class Conversation:
         except EXPECTED as error:
             await self._registry.close_portal(name)
             is_jdbc = self._session.settings["application_name"] == _JDBC
-            if is_jdbc and first_word(portal.statement.text) in (*DEFINING, "COMMENT"):
+            if is_jdbc and (portal.statement.kind is Kind.DEFINITION or portal.statement.verb == "COMMENT"):
                 raise keeping_connection(refusal_of(error, self._offset)) from error
             raise
         self._channel.send(pg.PortalSuspended() if tag is None else pg.CommandComplete(tag))
@@ -319,7 +310,7 @@ class Conversation:
         """
         count = 0
         try:
-            if copy.is_copy(portal.statement.text):
+            if portal.statement.kind is Kind.COPY:
                 return await self._transfer.run(portal, is_last=is_last)
             async with self._interruptible():
                 while True:

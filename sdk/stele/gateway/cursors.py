@@ -17,6 +17,7 @@ from stele.gateway.errors import (
     refusal_of,
     unsupported,
 )
+from stele.gateway.kinds import Kind
 from stele.gateway.limits import EARLY_ROWS_MEMORY_BYTES_MAX
 from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row
@@ -24,7 +25,6 @@ from stele.gateway.session import Session
 from stele.gateway.words import Words
 from stele.query.postgres import text_forms, zones
 from stele.query.postgres.sqlstates import Failed
-from stele.query.postgres.tokens import may_change
 from stele.query.postgres.types import TIMESTAMPTZ
 
 _QUERIES = ("select", "values", "table", "with", "(")
@@ -92,7 +92,7 @@ class Cursors:
         registry = self.session.registry
         if is_alone and not declare.is_held:
             self.session.transactions.check_in_block("DECLARE CURSOR")
-        if may_change(declare.query.text):
+        if declare.query.kind is Kind.WRITE:
             raise Refusal(SYNTAX_ERROR, "a cursor needs a query that does not write")
         cursor = Portal(declare.query, parameters, scope="held" if declare.is_held else "cursor")
         registry.add_portal(declare.name, cursor)

@@ -14,6 +14,7 @@ from stele.gateway import column_fills, cursors, search_path, truncation
 from stele.gateway.binary import OIDS, TYPE_NAMES
 from stele.gateway.catalogue import Answer, Catalogue, CatalogueError, Column, Scope, is_catalogue_query
 from stele.gateway.commands import command_of
+from stele.gateway.copy.statement import parse as parse_copy
 from stele.gateway.errors import (
     EXPECTED,
     LIMIT_EXCEEDED,
@@ -24,6 +25,7 @@ from stele.gateway.errors import (
     refusal_of_syntax,
     unsupported,
 )
+from stele.gateway.kinds import Kind, classify
 from stele.gateway.limits import PARAMETERS_MAX
 from stele.gateway.parts import ADVICE, check_keys_differ, may_fit_whole, parts_of
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row, memory_bytes_of
@@ -34,9 +36,7 @@ from stele.query.errors import QueryInvalid
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.statement import locks_table, parse, reads_table
 from stele.query.postgres.syntax import Query
-from stele.query.postgres.tokens import may_change
 from stele.query.postgres.write_parser import Insert, Write
-from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire import postgres as wire
 
 
@@ -50,65 +50,75 @@ class Executor:
 
     def prepare(self, text: str, offset: int, parameter_oids: Sequence[int] = ()) -> Prepared:
         """Classify a statement without contacting a node. `text` is one statement, or empty."""
-        count = parameter_count(text)
-        if count > PARAMETERS_MAX:
-            raise Refusal("42P02", f"there is no parameter ${count}")
-        oids = [0 if each == OIDS["unknown"] else each for each in parameter_oids]
-        oids += [0] * (count - len(oids))
-        prepared, command = Prepared(text, offset, oids), command_of(text)
-        if command is not None:
-            prepared.command, prepared.columns = partial(command.run, self._session), command.columns
-            prepared.ends_failure = command.ends_failure
-            for place, oid in enumerate(command.parameter_oids):
-                oids[place] = oids[place] or oid
+        prepared = Prepared(text, offset, [*parameter_oids], *classify(text))
+        if prepared.kind is Kind.COPY:
+            parse_copy(text, offset)
+        else:
+            prepared.parameter_oids = _parameter_oids(text, parameter_oids)
+            self._recognize_command(prepared)
         self.check_runnable(prepared)
-        if not text:
-            prepared.columns = ()
-        elif (word := first_word(text)) == "DECLARE":
-            prepared.of_cursor = cursors.declare_of(
-                text, lambda at: self.prepare(text[at:], offset + at, oids)
-            )
-            prepared.parameter_oids = prepared.of_cursor.query.parameter_oids
-        elif word == "TRUNCATE" or (word == "ALTER" and self._settings.commits_in_parts):
-            prepared.columns = ()  # A node would refuse to describe an ALTER that continues its fill.
-        elif word in ("FETCH", "MOVE"):
-            prepared.of_cursor = cursors.fetch_of(text)
-        elif command is None:
-            prepared.is_of_catalogue = is_catalogue_query(text)
+        match prepared.kind:
+            case Kind.EMPTY | Kind.COPY | Kind.TRUNCATE:
+                prepared.columns = ()
+            case Kind.DECLARE:
+                prepared.of_cursor = cursors.declare_of(
+                    text, lambda at: self.prepare(text[at:], offset + at, prepared.parameter_oids)
+                )
+                prepared.parameter_oids = prepared.of_cursor.query.parameter_oids
+            case Kind.FETCH:
+                prepared.of_cursor = cursors.fetch_of(text)
+            case Kind.DEFINITION if prepared.verb == "ALTER" and self._settings.commits_in_parts:
+                prepared.columns = ()  # A node would refuse to describe an ALTER that continues its fill.
+            case Kind.DEFINITION | Kind.WRITE | Kind.QUERY:
+                prepared.is_of_catalogue = is_catalogue_query(text)
         return prepared
+
+    def _recognize_command(self, prepared: Prepared) -> None:
+        if (command := command_of(prepared.text)) is None:
+            return
+        prepared.kind, prepared.command = Kind.COMMAND, partial(command.run, self._session)
+        prepared.columns, prepared.ends_failure = command.columns, command.ends_failure
+        for place, oid in enumerate(command.parameter_oids):
+            prepared.parameter_oids[place] = prepared.parameter_oids[place] or oid
 
     async def check_syntax(self, text: str, offset: int) -> None:
         """Raise only a syntax error. Other errors may depend on the statements before this one."""
-        prepared = Prepared(text, offset, [])
+        prepared = _classified(text, offset)
         try:
-            if first_word(text) == "DECLARE":
-                declare = cursors.declare_of(text, lambda at: Prepared(text[at:], offset + at, []))
-                await self.check_syntax(declare.query.text, declare.query.offset)
-                return
-            if command_of(text) or (first_word(text) in ("FETCH", "MOVE") and cursors.fetch_of(text)):
-                return
-            prepared.is_of_catalogue = is_catalogue_query(text)
-            if first_word(text) == "TRUNCATE":
-                truncation.parse(text, offset)
-            elif prepared.is_of_catalogue or first_word(text) in DEFINING:  # Their parsers need the tables.
-                await self.describe(prepared)
-            else:
-                _syntax(prepared)
+            match prepared.kind:
+                case Kind.COPY:
+                    if (copy := parse_copy(text, offset)).query:
+                        await self.check_syntax(copy.query, offset + copy.query_offset)
+                case Kind.DECLARE:
+                    query = cursors.declare_of(text, lambda at: _classified(text[at:], offset + at)).query
+                    await self.check_syntax(query.text, query.offset)
+                case Kind.FETCH:
+                    cursors.fetch_of(text)
+                case Kind.TRUNCATE:
+                    truncation.parse(text, offset)
+                case _ if command_of(text) is None:
+                    prepared.is_of_catalogue = is_catalogue_query(text)
+                    if prepared.is_of_catalogue or prepared.kind is Kind.DEFINITION:
+                        await self.describe(prepared)  # Their parsers need the tables.
+                    else:
+                        _syntax(prepared)
         except EXPECTED as error:
             if isinstance(refusal := refusal_of(error, offset), WrongSyntax):
                 raise refusal from None
 
     def check_runnable(self, prepared: Prepared) -> None:
-        if prepared.text and not prepared.ends_failure:
+        if prepared.kind is Kind.EMPTY:
+            return
+        if not prepared.ends_failure:
             self._transactions.check_not_failed()
-        if prepared.text and prepared.command is None:
+        if prepared.kind is not Kind.COMMAND:
             self._transactions.check_takes_statements()
 
     def check_cosigned(self, portal: Portal) -> None:
         """Raise Refusal if the session requires replica-signed rows, and the cursor's rows are unsigned."""
         if self._settings[COSIGNED] == "off" or portal.sent is None or portal.is_cosigned:
             return
-        if first_word(portal.sent.text) != "EXPLAIN" and _returns_stored_rows(portal.statement):
+        if portal.statement.verb != "EXPLAIN" and _returns_stored_rows(portal.statement):
             raise Refusal("55000", f"the cursor was opened without {COSIGNED}: open it again")
 
     async def describe(self, prepared: Prepared) -> Columns:
@@ -161,7 +171,7 @@ class Executor:
     def _statement(self, prepared: Prepared, parameters: Row) -> Statement:
         """Build the statement to send to a node. Enforces search_path, which nodes do not know."""
         if not search_path.sees_public(self._settings["search_path"]):
-            node = None if first_word(prepared.text) in DEFINING else _syntax(prepared)
+            node = None if prepared.kind is Kind.DEFINITION else _syntax(prepared)
             search_path.check_qualified(prepared.text, node, prepared.offset)
         return Statement(prepared.text, parameters, _type_names(prepared), self._settings["TimeZone"])
 
@@ -172,35 +182,37 @@ class Executor:
     async def _run(self, portal: Portal, *, is_last: bool) -> AsyncGenerator[Batch, None]:
         prepared, transactions = portal.statement, self._transactions
         is_alone = is_last and not transactions.in_block and not transactions.has_begun
-        if isinstance(prepared.of_cursor, Declare):
-            await self._cursors.declare(prepared.of_cursor, portal.parameters, is_alone=is_alone)
-            yield Batch(tag="DECLARE CURSOR")
-        elif isinstance(prepared.of_cursor, Fetch):
-            self.check_cosigned(self._cursors.named(prepared.of_cursor.name))
-            async with aclosing(self._cursors.fetched(prepared.of_cursor)) as batches:
-                async for batch in batches:
-                    yield batch
-        elif (answer := await self._of_catalogue(prepared, portal.parameters)) is not None:
+        if (answer := await self._of_catalogue(prepared, portal.parameters)) is not None:
             yield Batch(tuple(answer.columns), answer.rows, "SELECT")
-        elif first_word(prepared.text) == "TRUNCATE":
-            deletes = await truncation.deletes_of(
-                self._session, truncation.parse(prepared.text, prepared.offset)
-            )
-            await self.begin_write("TRUNCATE TABLE")
-            await transactions.write_together([*map(Statement, deletes)])
-            yield Batch(tag="TRUNCATE TABLE")
-        elif may_change(prepared.text):
-            yield self._batch(await self._write(portal, is_alone=is_alone))
-        else:
-            async with aclosing(self._read(portal, is_alone=is_alone)) as parts:
-                async for part in parts:
-                    portal.read_seq, portal.erased = part.read_seq, part.erased or 0
-                    yield self._batch(part)
+            return
+        match prepared.of_cursor or prepared.kind:
+            case Declare() as declare:
+                await self._cursors.declare(declare, portal.parameters, is_alone=is_alone)
+                yield Batch(tag="DECLARE CURSOR")
+            case Fetch() as fetch:
+                self.check_cosigned(self._cursors.named(fetch.name))
+                async with aclosing(self._cursors.fetched(fetch)) as batches:
+                    async for batch in batches:
+                        yield batch
+            case Kind.TRUNCATE:
+                deletes = await truncation.deletes_of(
+                    self._session, truncation.parse(prepared.text, prepared.offset)
+                )
+                await self.begin_write("TRUNCATE TABLE")
+                await transactions.write_together([*map(Statement, deletes)])
+                yield Batch(tag="TRUNCATE TABLE")
+            case Kind.DEFINITION | Kind.WRITE:
+                yield self._batch(await self._write(portal, is_alone=is_alone))
+            case _:
+                async with aclosing(self._read(portal, is_alone=is_alone)) as parts:
+                    async for part in parts:
+                        portal.read_seq, portal.erased = part.read_seq, part.erased or 0
+                        yield self._batch(part)
 
     async def _read(self, portal: Portal, *, is_alone: bool) -> AsyncGenerator[Part, None]:
         prepared, transactions = portal.statement, self._transactions
         statement, timeout_s = self._statement(prepared, portal.parameters), self._settings.query_timeout_s
-        is_cosigned = self._settings[COSIGNED] == "on" and first_word(prepared.text) != "EXPLAIN"
+        is_cosigned = self._settings[COSIGNED] == "on" and prepared.verb != "EXPLAIN"
         if self._settings["transaction_read_only"] == "on" and _locks_rows(prepared):
             raise Refusal("25006", "cannot execute SELECT FOR UPDATE or FOR SHARE in a read-only transaction")
         portal.sent, portal.is_cosigned = statement, is_cosigned
@@ -242,7 +254,7 @@ class Executor:
 
     async def _write(self, portal: Portal, *, is_alone: bool) -> Part:
         statement = self._statement(portal.statement, portal.parameters)
-        command, in_parts = first_word(statement.text), self._settings.commits_in_parts
+        command, in_parts = portal.statement.verb, self._settings.commits_in_parts
         if self._settings[COSIGNED] == "on" and _returns_stored_rows(portal.statement):
             raise Refusal(NOT_SUPPORTED, "RETURNING cannot be cosigned: commit, and then SELECT the rows")
         if command == "ALTER" and in_parts:
@@ -267,7 +279,7 @@ class Executor:
             raise
 
     async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
-        transactions, defines = self._transactions, first_word(statement.text) in DEFINING
+        transactions, defines = self._transactions, portal.statement.kind is Kind.DEFINITION
         # Only in a transaction can a write be interrupted with a known outcome.
         if is_alone and (self._settings["statement_timeout"] == "0" or defines):
             if portal.statement.columns:  # After the commit, it is too late to refuse the result.
@@ -282,7 +294,7 @@ class Executor:
             described = await self._description(statement)
             transactions.definition = statement
             return Part((), [], described.command)
-        return await transactions.write(statement)
+        return await transactions.write(statement, is_insert=portal.statement.verb == "INSERT")
 
     async def _insert_parts(self, portal: Portal, statements: Sequence[Statement]) -> Part:
         await self._description(statements[0])
@@ -299,7 +311,7 @@ class Executor:
         """Refuse a split upsert if two of its parts have the same key. A node sees only one at a time."""
         if "conflict" not in parts[0].text.lower():
             return
-        upsert = await asyncio.to_thread(_syntax, Prepared(parts[0].text, 0, []))
+        upsert = await asyncio.to_thread(_syntax, _classified(parts[0].text, 0))
         if isinstance(upsert, Insert) and upsert.on_conflict and upsert.on_conflict.assignments:
             table = await self._session.ledger.table(upsert.table.name.text)
             await asyncio.to_thread(check_keys_differ, parts, upsert.on_conflict, table)
@@ -332,6 +344,20 @@ class Executor:
             return None
 
 
+def _classified(text: str, offset: int) -> Prepared:
+    """A statement that is only parsed or described, and never run."""
+    return Prepared(text, offset, [], *classify(text))
+
+
+def _parameter_oids(text: str, given: Sequence[int]) -> list[int]:
+    """An OID for each parameter; 0 where the client has given no type. Raises Refusal."""
+    count = parameter_count(text)
+    if count > PARAMETERS_MAX:
+        raise Refusal("42P02", f"there is no parameter ${count}")
+    oids = [0 if each == OIDS["unknown"] else each for each in given]
+    return oids + [0] * (count - len(oids))
+
+
 def _syntax(prepared: Prepared) -> Query | Write:
     """Parse a statement of the ledger other than CREATE, ALTER and DROP. Raises Refusal."""
     try:
@@ -347,7 +373,7 @@ def _locks_rows(prepared: Prepared) -> bool:
 
 
 def _returns_stored_rows(prepared: Prepared) -> bool:
-    if first_word(prepared.text) in DEFINING:
+    if prepared.kind is Kind.DEFINITION:
         return False
     node = _syntax(prepared)
     return (isinstance(node, Query) or bool(node.returning)) and reads_table(node)

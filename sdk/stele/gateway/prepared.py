@@ -14,9 +14,8 @@ from stele.format.deprecation import moved
 from stele.gateway import limits
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
+from stele.gateway.kinds import Kind
 from stele.gateway.memory import Account
-from stele.query.postgres.tokens import may_change
-from stele.query.syntax.tokens import first_word
 
 _DATA_ERROR_CLASSES = ("21", "22")
 
@@ -64,17 +63,20 @@ class Prepared:
     text: str
     offset: int
     parameter_oids: list[int]
+    kind: Kind
+    verb: str
+    """The first word in capitals."""
     command: Callable[[Row], Awaitable[Batch]] | None = None
     ends_failure: bool = False
     is_of_catalogue: bool = False
+    """Whether the catalogue is asked first. It may leave the statement to the ledger."""
     columns: Columns | None = None
     of_cursor: Declare | Fetch | None = None
 
     @property
     def is_query(self) -> bool:
         """Whether it reads the ledger or the catalogue."""
-        is_own = self.command or self.of_cursor or first_word(self.text) in ("", "COPY", "TRUNCATE")
-        return not is_own and not may_change(self.text)
+        return self.kind is Kind.QUERY
 
     @property
     def size_bytes(self) -> int:
@@ -235,7 +237,7 @@ class StatementRegistry:
     async def close_portals_since(self, portals_made: int) -> None:
         """Close the newer portals and cursors, except those of commands such as the running rollback."""
         for name, each in [*self._portals.items()]:
-            if each.number >= portals_made and each.statement.command is None:
+            if each.number >= portals_made and each.statement.kind is not Kind.COMMAND:
                 await self.close_portal(name)
 
     async def close_portals_of_transaction(self, *, keeps_held: bool) -> None:

@@ -170,14 +170,14 @@ class Transactions:
         [part] = [each async for each in self._statements.run(write)]
         return part
 
-    async def write(self, statement: Statement) -> Part:
+    async def write(self, statement: Statement, *, is_insert: bool = False) -> Part:
         """Run a write statement in the transaction, and return its result.
 
         With the setting stele.commit_in_parts, a transaction that would exceed its size limit is committed
         first, and the write runs in a new transaction.
         """
         is_full = self._uncommitted.counts["INSERT"] >= PART_ROWS_MAX
-        if is_full and self._settings.commits_in_parts and first_word(statement.text) == "INSERT":
+        if is_full and self._settings.commits_in_parts and is_insert:
             await self.commit_part()  # An attempt that fails would use up numbers of identity columns.
         had_statements = self._open is not None
         try:

@@ -10,7 +10,6 @@ from stele.gateway.errors import NOT_SUPPORTED, Refusal, refusal_of_syntax
 from stele.query.errors import QueryInvalid
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.token_reader import TokenReader
-from stele.query.syntax.tokens import first_word
 
 
 class Copy(NamedTuple):
@@ -28,10 +27,6 @@ class Copy(NamedTuple):
 def quoted(names: Iterable[str]) -> str:
     """Join names with commas, quoted as SQL identifiers where necessary."""
     return ", ".join(map(quote_ident, names))
-
-
-def is_copy(text: str) -> bool:
-    return first_word(text) == "COPY"
 
 
 def parse(text: str, offset: int) -> Copy:

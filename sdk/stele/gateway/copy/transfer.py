@@ -19,14 +19,13 @@ from stele.gateway.errors import (
     PROTOCOL_VIOLATION,
     Fatal,
     Refusal,
-    WrongSyntax,
     refusal_of,
 )
 from stele.gateway.execution import Executor
+from stele.gateway.kinds import Kind
 from stele.gateway.metrics import Metrics
 from stele.gateway.prepared import Portal, Prepared
 from stele.gateway.session import Session
-from stele.query.postgres.tokens import may_change
 from stele.rules.declaration import Declaration
 from stele.wire.postgres import QUERY_CANCELED
 
@@ -46,17 +45,6 @@ class Transfer:
     executor: Executor
     metrics: Metrics
     interruptible: Callable[[], AbstractAsyncContextManager[None]]
-
-    async def check_syntax(self, text: str, offset: int) -> None:
-        """Raise WrongSyntax if the COPY or its query cannot be parsed. Ignore other errors."""
-        try:
-            copy = parse(text, offset)
-        except Refusal as refusal:
-            if isinstance(refusal, WrongSyntax):
-                raise
-        else:
-            if copy.query:
-                await self.executor.check_syntax(copy.query, offset + copy.query_offset)
 
     async def run(self, portal: Portal, *, is_last: bool) -> str:
         """Run a COPY, and return its command tag, such as "COPY 3".
@@ -80,7 +68,7 @@ class Transfer:
         portal = Portal(self._query(copy, outer.statement.offset))
         try:
             async with self.interruptible():
-                if may_change(portal.statement.text):  # After the commit, it is too late to refuse.
+                if portal.statement.kind is Kind.WRITE:  # After the commit, it is too late to refuse.
                     if not (columns := await self.executor.describe(portal.statement)):
                         raise Refusal(NOT_SUPPORTED, "COPY query must have a RETURNING clause")
                     Encoder(copy.options, columns)
