@@ -14,7 +14,6 @@ from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
 from typing import TypeVar, cast
 
-import aiohttp
 import structlog
 from aiohttp import web
 
@@ -26,7 +25,6 @@ from consensus.wire.tls import CredentialFiles, MutualTls
 from node import limits
 from node.access.first_token import give_first_token
 from node.access.http_tls import HttpTls, http_tls
-from node.api.edge.aiohttp_check import lacking_fixes
 from node.api.edge.openapi import build_document
 from node.api.edge.server import CANCEL_TIMEOUT_S, HttpServer
 from node.api.edge.starting import Opening
@@ -429,8 +427,6 @@ async def run(config: Config, make_node: Callable[[Config], Node] = Node) -> Non
     recovers as after a crash.
     """
     configure_logging(config.log_level, config.node_id)
-    if (warning := lacking_fixes(aiohttp.__version__)) is not None:
-        _log.warning(warning)
     prepare_open_files()
     work_out_structures("consensus", "node", "stele", "storage")
     stop = asyncio.Event()

@@ -8,7 +8,6 @@ import uvloop
 from cyclopts import App
 
 from consensus.errors import CredentialsInvalid, CredentialsOutOfDate, LogCorrupt
-from node.api.edge.aiohttp_check import AiohttpUnsuitable, check_aiohttp
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
 from node.cli.settings import SOURCES, ConfigFile
 from node.config import Config
@@ -27,10 +26,6 @@ def serve(settings: Config, *, config: ConfigFile = None) -> int:
     overrides the file.
     """
     os.umask(os.umask(0o077) | 0o007)  # Other users must not read copies of the database.
-    try:
-        check_aiohttp()
-    except AiohttpUnsuitable as error:
-        return fail(str(error), EXIT_USAGE)
     # Most of the program, which help does not need.
     from node.app import StartFailed, run
 

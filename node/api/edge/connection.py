@@ -4,9 +4,6 @@ The connection does not inherit from `web.RequestHandler`, because patch release
 names, and users must be able to install those releases. The edge uses no name of aiohttp that begins with an
 underscore. It does use undocumented ones, such as `BaseProtocol` and `HttpRequestParser`, so the server
 allows only one minor release.
-
-At its start, a node answers a few requests of its own over a socket pair. A check of the version could not
-judge a release that appears later.
 """
 
 from __future__ import annotations

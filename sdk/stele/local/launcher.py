@@ -28,7 +28,6 @@ from stele.local.folder import (
 )
 from stele.wire.errors import FolderUnusable
 
-_CHECK = "node.api.edge.aiohttp_check"
 _SERVER = "node.local.serve"
 
 
@@ -58,7 +57,6 @@ def _wins_lock(folder: int) -> bool:
 
 def _serve(folder: int, new_ledger: str, convert: bool) -> None:
     try:
-        import_module(_CHECK).check_aiohttp()
         server = import_module(_SERVER)
     except ModuleNotFoundError as error:
         raise FolderUnusable(
