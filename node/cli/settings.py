@@ -40,7 +40,7 @@ def _read_settings(path: Path) -> dict[str, Any]:
         return tomllib.loads(text)
     except OSError as error:
         raise ConfigInvalid(f"config: {path} cannot be read: {error.strerror or error}") from error
-    except ValueError as error:  # NotText and TOMLDecodeError, which name the line.
+    except ValueError as error:  # NotText and TOMLDecodeError.
         raise ConfigInvalid(f"config: {path}: {error}{_look_alike(text, str(error))}") from error
 
 

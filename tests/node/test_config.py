@@ -233,7 +233,7 @@ def test_what_is_wrong_in_a_settings_file_is_named_with_its_line(
     file = tmp_path / "steled.toml"
     for content, said in [
         (b"a = 1\nb = \n", "line 2"),
-        (b"a = 1\n# M\xfcller\n", "line 2: byte 0xfc"),
+        (b"a = 1\n# M\xfcller\n", "byte 0xfc is not UTF-8"),
         ("a = 1\nb = “n0”\n".encode(), "line 2, column 5): '“' is not a plain quote"),
         ("a = 1\nb\xa0= 1\n".encode(), "line 2, column 2): '\\xa0' is not a plain"),
     ]:

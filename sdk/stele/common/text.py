@@ -8,32 +8,22 @@ from __future__ import annotations
 
 import codecs
 import io
+import json
 from typing import Any, Protocol
 
 from stele.common.errors import InputError
 
-_MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # Before UTF-16, whose mark is a prefix of this one.
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
-_MARK_SIZE_BYTES_MAX = 4
+_MARKS = (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)
 _PIECE_SIZE_BYTES = 256 * 1024
 
 
 class NotText(ValueError):
-    """Bytes that are not text in the expected encoding. The message names the line."""
-
-
-class CutCharacter(NotText):
-    """A stream ends within a character, so its encoding may be right."""
+    """Bytes that are not text in the expected encoding."""
 
 
 def is_marked(data: bytes) -> bool:
     """Whether a file begins with a byte order mark."""
-    return data.startswith(tuple(mark for mark, _ in _MARKS))
+    return data.startswith(_MARKS)
 
 
 def check_encoding(name: str) -> str:
@@ -47,8 +37,7 @@ def check_encoding(name: str) -> str:
 
 def decode(data: bytes, encoding: str = "utf-8") -> str:
     """Decode a whole file. Raises NotText."""
-    decoder = _Decoder(encoding)
-    return decoder.feed(data, final=True)
+    return _Decoder(data, encoding).feed(data, final=True)
 
 
 def restored(text: str | bytes) -> str:
@@ -93,8 +82,9 @@ class Utf8Stream(io.RawIOBase):
     """
 
     def __init__(self, source: Readable, encoding: str = "utf-8") -> None:
-        self._source = source
-        self._decoder = _Decoder(encoding)
+        self._source, self._encoding = source, encoding
+        self._decoder: _Decoder | None = None
+        self._start = b""
         self._waiting = memoryview(b"")
         self._ended = False
 
@@ -105,6 +95,11 @@ class Utf8Stream(io.RawIOBase):
         while not self._waiting and not self._ended:
             piece = self._source.read1(_PIECE_SIZE_BYTES)
             self._ended = not piece
+            if self._decoder is None:
+                piece = self._start = self._start + piece
+                if not self._ended and any(mark.startswith(piece) for mark in _MARKS):
+                    continue  # A pipe may deliver a mark in parts.
+                self._decoder = _Decoder(piece, self._encoding)
             self._waiting = memoryview(self._decoder.feed(piece, final=self._ended).encode())
         count = min(len(buffer), len(self._waiting))
         buffer[:count] = self._waiting[:count]
@@ -113,51 +108,26 @@ class Utf8Stream(io.RawIOBase):
 
 
 class _Decoder:
-    """Decodes chunks of a file and counts its lines."""
+    """Python's incremental decoder for a file that begins with `start`."""
 
-    def __init__(self, encoding: str) -> None:
-        self._encoding = encoding
-        self._start = b""
-        self._decoder: codecs.IncrementalDecoder | None = None
-        self._line = 1
+    def __init__(self, start: bytes, encoding: str) -> None:
+        codec = json.detect_encoding(start) if is_marked(start) else encoding
+        self._decoder = codecs.getincrementaldecoder(codec)()
+        self._name = codec.upper().removesuffix("-SIG")
 
     def feed(self, data: bytes, *, final: bool) -> str:
-        decoder = self._decoder
-        if decoder is None:
-            self._start += data
-            if len(self._start) < _MARK_SIZE_BYTES_MAX and not final and self._may_begin_a_mark():
-                return ""
-            decoder, data = self._begin()
         try:
-            text = decoder.decode(data, final)
+            text = self._decoder.decode(data, final)
         except UnicodeDecodeError as error:
-            self._count(error.object[: error.start].decode(self._encoding, "replace"))
-            if final and not data:
-                raise CutCharacter(f"line {self._line} ends within a character") from None
-            raise NotText(
-                f"line {self._line}: byte 0x{error.object[error.start]:02x} is not {self._encoding.upper()}"
-            ) from None
-        self._count(text)
+            _refuse_nul(error.object[: error.start].decode(error.encoding, "replace"))
+            byte = error.object[error.start]
+            raise NotText(f"byte 0x{byte:02x} is not {self._name} ({error.reason})") from None
+        except UnicodeError as error:  # Before Python 3.13, for UTF-16 or UTF-32 without a mark.
+            raise NotText(str(error)) from None
+        _refuse_nul(text)
         return text
 
-    def _count(self, text: str) -> None:
-        """Count the lines of a text. Raises NotText for a NUL character, which text never contains."""
-        before, nul, _ = text.partition("\0")
-        self._line += before.count("\n")
-        if nul:
-            raise NotText(
-                f"line {self._line} holds a NUL character, as UTF-16 does when it is read as another encoding"
-            )
 
-    def _may_begin_a_mark(self) -> bool:
-        return any(mark.startswith(self._start) for mark, _ in _MARKS)
-
-    def _begin(self) -> tuple[codecs.IncrementalDecoder, bytes]:
-        """Detect the encoding; return its decoder and the data after the byte order mark."""
-        data, self._start = self._start, b""
-        for mark, encoding in _MARKS:
-            if data.startswith(mark):
-                self._encoding, data = encoding, data[len(mark) :]
-                break
-        self._decoder = codecs.getincrementaldecoder(self._encoding)()
-        return self._decoder, data
+def _refuse_nul(text: str) -> None:
+    if "\0" in text:
+        raise NotText("the text holds a NUL character, as UTF-16 does when it is read as another encoding")

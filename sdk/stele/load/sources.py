@@ -4,22 +4,25 @@ from __future__ import annotations
 
 import gzip
 import io
+import os
 import re
+import stat
+import sys
 import tempfile
 import zlib
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from typing import BinaryIO, Literal, cast
 
 from stele.common.errors import InputError, UsageError
 from stele.common.local_paths import local_path
-from stele.common.text import CutCharacter, NotText, Utf8Stream, check_encoding
+from stele.common.system import IS_UNIX
+from stele.common.text import NotText, Utf8Stream, check_encoding
 from stele.common.text import read_exact as read_exact
 from stele.common.user_files import may_grow, open_unchanged, status_of
 from stele.encryption import Identities, IdentityNeeded
 from stele.encryption.streams import AGE_STARTS, decrypting
-from stele.load.standard_input import standard_input
 
 STANDARD_INPUT = "-"
 DOCUMENT_SIZE_BYTES_MAX = 64 * 1024 * 1024
@@ -119,7 +122,7 @@ def opened(
     try:
         with ExitStack() as stack:
             if path == STANDARD_INPUT:
-                raw, size_bytes = stack.enter_context(standard_input(refuse_growth=refuse_growth)), None
+                raw, size_bytes = stack.enter_context(_standard_input(refuse_growth)), None
             else:
                 file = local_path(path, InputError)
                 raw = stack.enter_context(open_unchanged(file, path, refuse_growth=refuse_growth))
@@ -129,16 +132,23 @@ def opened(
             yield _source(path, raw, plain, size_bytes, codec)
     except ConnectionError:
         raise  # An error of standard output or the network, not of this input.
-    except CutCharacter as error:
-        raise InputError(
-            f"{path}: {error}, so the file is cut, or a program still writes to it. Read it when its last "
-            f"line is complete. Only if that line is complete already, {cure}"
-        ) from error
     except NotText as error:
         raise InputError(f"{path}: {error}; {cure}") from error
     except (OSError, EOFError, zlib.error) as error:
         reason = error.strerror if isinstance(error, OSError) and error.strerror else str(error)
         raise InputError(f"cannot read {path}: {reason}") from error
+
+
+def _standard_input(refuse_growth: bool) -> AbstractContextManager[BinaryIO]:
+    try:
+        descriptor = sys.stdin.fileno()
+    except OSError:  # Replaced by an object in memory.
+        return nullcontext(sys.stdin.buffer)
+    if stat.S_ISREG(os.fstat(descriptor).st_mode):
+        return open_unchanged(descriptor, "standard input", refuse_growth=refuse_growth)
+    if IS_UNIX:
+        os.set_blocking(descriptor, True)  # Otherwise a pause of the writer would look like the end.
+    return nullcontext(sys.stdin.buffer)
 
 
 @contextmanager
