@@ -52,6 +52,16 @@ class VersionsDoNotMeet(MalformedMessage):
     """The peer speaks no version of the protocol that this node speaks."""
 
 
+class MemberTooOld(VersionsDoNotMeet):
+    """The peer's release cannot share a cluster with this one."""
+
+    def __init__(self, reason: str) -> None:
+        super().__init__(
+            f"{reason}, so its release is too old to share a cluster with this node. Stop all nodes, upgrade "
+            "them, and start them (docs/releases/older.md)"
+        )
+
+
 class IdentityRefused(ConsensusError):
     """A peer's certificate is of the cluster's authority, but not for the expected member."""
 

@@ -285,19 +285,13 @@ _decoder: msgspec.msgpack.Decoder[Any] = msgspec.msgpack.Decoder(Membership)
 
 
 def encode(membership: Membership) -> bytes:
-    """Encodes the payload of a membership entry: MessagePack arrays, in the order of the fields."""
-    return _encoder.encode(encodable(membership))
+    """Encodes the payload of a membership entry: MessagePack arrays, in the order of the fields.
 
-
-def encodable(membership: Membership, *, brief: bool = True) -> object:
-    """Converts a membership to a tuple for encoding, omitting unset fields that older peers refuse.
-
-    `standby`, which protocol version 13 added, is omitted when false. With `brief`, for peers on version 3,
-    `recovered_at` is omitted when 0.
+    Omits `standby` when it is false, and `recovered_at` when it is 0, as stored entries do.
     """
     members = [each if each.standby else msgspec.structs.astuple(each)[:-1] for each in membership.members]
     fields = members, membership.retired, membership.recovered_at
-    return fields[:-1] if brief and not membership.recovered_at else fields
+    return _encoder.encode(fields if membership.recovered_at else fields[:-1])
 
 
 def decode(payload: bytes) -> Membership:

@@ -198,7 +198,7 @@ class LedgerRow(msgspec.Struct, array_like=True, frozen=True):
     `quota_size_bytes` limits the ledger's contents and blocks; 0 means no limit.
     The ledger cannot be deleted for `keep_days` after its latest write: the longest retention that one of its
     tables ever had. `corrected_from` is the latest time from which a clock correction has set the ledger
-    back. Corrections before protocol version 9 have prolonged `keep_days` instead.
+    back. Corrections before MARKED_REQUEST_VERSION have prolonged `keep_days` instead.
     The expired idempotency keys of the first `forgotten_size` blocks are deleted. The last of these keys
     expired at `forgotten_until`.
     `copy_id` distinguishes a ledger that was imported or recovered from others with its id.

@@ -240,11 +240,6 @@ class Store:
         batch.put(key, rows.U64.pack(number))
         self.engine.write(batch)
 
-    def has_all_tables(self, ledger: str) -> bool:
-        """Whether the ledger exists and has reached its limit of table names."""
-        state = self.machine.ledgers.get(ledger)
-        return state is not None and state.has_all_tables
-
     def ledgers(self) -> list[LedgerInfo]:
         """Every ledger, by name."""
         return [_info(state) for _, state in sorted(self.machine.ledgers.items())]

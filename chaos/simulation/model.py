@@ -59,7 +59,12 @@ from storage.commands import (
     UndropWithIndexes,
     Updating,
 )
-from storage.versions.legacy import LAST_WRITE_VERSION, OWN_AGE_VERSION, STRICT_VERSION, WHOLE_RECORD_VERSION
+from storage.versions.command_versions import (
+    COUNTERS_VERSION,
+    OWN_AGE_VERSION,
+    STRICT_VERSION,
+    WHOLE_RECORD_VERSION,
+)
 
 Place: TypeAlias = tuple[str, str, str]
 """Ledger, table and key of a document."""
@@ -107,7 +112,7 @@ class Model:
             case RequireVersion():
                 self.is_strict |= command.version >= STRICT_VERSION
                 self.erases_after_moves |= command.version >= WHOLE_RECORD_VERSION
-                self.keeps_from_last_write |= command.version >= LAST_WRITE_VERSION
+                self.keeps_from_last_write |= command.version >= COUNTERS_VERSION
                 self.expires_by_own_age |= command.version >= OWN_AGE_VERSION
                 return Answer("unchanged")
             case CreateLedger():

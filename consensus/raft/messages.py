@@ -12,7 +12,7 @@ from msgspec import Meta, Struct
 
 from consensus import limits
 from consensus.errors import MalformedMessage
-from consensus.membership import Membership, encodable
+from consensus.membership import Membership
 from consensus.raft.snapshot import Digest, Snapshot
 
 Count: TypeAlias = Annotated[int, Meta(ge=0, le=(1 << 63) - 1)]
@@ -23,7 +23,7 @@ REVISION = 1
 """The revision of the messages that this code reads. Each connection negotiates it (wire/handshake.py).
 
 Unlike the version of the protocol, it changes nothing that is stored, so a member can return to older code.
-Revision 1 adds Installing, the last two fields of Append, and the last field of AppendResponse.
+Members refuse unknown fields, so `Transport.send` must leave a new field out on links of a lower revision.
 """
 
 
@@ -207,29 +207,6 @@ _encoder = msgspec.msgpack.Encoder()
 _frame_decoder: msgspec.msgpack.Decoder[Message | Notice] = msgspec.msgpack.Decoder(Message | Notice)
 
 encode = _encoder.encode
-
-
-def encode_for(version: int, message: Message, revision: int = REVISION) -> bytes:
-    """Encodes a message for a member with this version of the protocol and revision of messages.
-
-    Members refuse messages with fields that they do not know.
-    """
-    if version < 4 and isinstance(message, AppendResponse):
-        return _encode_before("declines", message)
-    if revision < 1 and isinstance(message, AppendResponse):
-        return _encode_before("has_backlog", message)
-    if revision < 1 and isinstance(message, Append):
-        return _encode_before("fingerprint", message)
-    if isinstance(message, Contacts):
-        membership = encodable(message.membership, brief=version < 4)
-        return encode((message.__struct_config__.tag, message.index, membership))
-    return encode(message)
-
-
-def _encode_before(field: str, message: Message) -> bytes:
-    """Encodes a message without `field` and the later fields."""
-    known = msgspec.structs.astuple(message)[: message.__struct_fields__.index(field)]
-    return encode((message.__struct_config__.tag, *known))
 
 
 _MESSAGE_SIZE_BYTES = 256

@@ -13,19 +13,18 @@ import msgspec
 from msgspec import Meta, Struct
 
 from consensus import limits
-from consensus.errors import ClusterDiffers, MalformedMessage, VersionsDoNotMeet
+from consensus.errors import ClusterDiffers, MalformedMessage, MemberTooOld, VersionsDoNotMeet
 from consensus.membership import INCARNATION_SIZE_BYTES, Location
 from consensus.raft.messages import Count, NodeId
 
-PROTOCOL_VERSION_MIN = 3
+PROTOCOL_VERSION_MIN = 14
 PROTOCOL_VERSION_MAX = 14
 """The versions of the protocol that this code speaks. What version N adds is sent only on links that agreed
 on N or above, so a cluster can be upgraded one member at a time; the lowest version is dropped a release
-later. Versions 1 and 2 were never released.
-`storage/versions/command_versions.py` has the commands of each version."""
+later. `storage/versions/command_versions.py` lists the versions."""
 
-STANDBY_VERSION = 13
-"""The first protocol version with standby members. Older versions refuse a membership that has a standby."""
+REVISION_MIN = 1
+"""The lowest revision of messages that a member must read (raft/messages.py)."""
 
 RecoveryProof: TypeAlias = Callable[[str, str], bytes]
 """Computes the proof that a disaster recovery has excluded a member.
@@ -75,7 +74,7 @@ class Hello(Struct, frozen=True, tag=1, array_like=True, gc=False):
 
     `location` is the address that the sender advertises. `dialled` is a checksum of the address at which it
     reached the target, because two full addresses do not fit in the frame. From these fields, members learn
-    that a member has moved. Earlier versions send neither them nor `cluster_id`.
+    that a member has moved.
     """
 
     version_min: Count
@@ -107,7 +106,7 @@ class Welcome(Struct, frozen=True, tag=2, array_like=True, gc=False):
 class GivenUp(Struct, frozen=True, tag=3, array_like=True, gc=False):
     """A handshake response that tells a member to stop, because a disaster recovery has excluded it.
 
-    `proof` authenticates the claim (see RecoveryProof). Older versions see a malformed response, and redial.
+    `proof` authenticates the claim (see RecoveryProof).
     """
 
     sender: NodeId
@@ -130,7 +129,9 @@ def decode(body: bytes | memoryview) -> Handshake:
 def common_version(hello: Hello) -> int:
     """The highest version that both ends speak. Raises VersionsDoNotMeet."""
     version = min(hello.version_max, PROTOCOL_VERSION_MAX)
-    if version < max(hello.version_min, PROTOCOL_VERSION_MIN):
+    if version < PROTOCOL_VERSION_MIN:
+        raise MemberTooOld(f"it speaks version {version} of the protocol")
+    if version < hello.version_min:
         raise VersionsDoNotMeet(
             f"it speaks versions {hello.version_min} to {hello.version_max} of the protocol, "
             f"this node {PROTOCOL_VERSION_MIN} to {PROTOCOL_VERSION_MAX}"

@@ -13,13 +13,21 @@ from typing import Protocol, cast
 
 from consensus import limits
 from consensus.config import Address, ReplicaConfig
-from consensus.errors import ClusterDiffers, IdentityRefused, LeftBehind, MalformedMessage, VersionsDoNotMeet
+from consensus.errors import (
+    ClusterDiffers,
+    IdentityRefused,
+    LeftBehind,
+    MalformedMessage,
+    MemberTooOld,
+    VersionsDoNotMeet,
+)
 from consensus.membership import Location
 from consensus.raft.messages import REVISION, Message, Notice, decode_frame, encode
 from consensus.wire.framing import FrameReader, frame
 from consensus.wire.handshake import (
     PROTOCOL_VERSION_MAX,
     PROTOCOL_VERSION_MIN,
+    REVISION_MIN,
     GivenUp,
     Handshake,
     Hello,
@@ -252,6 +260,8 @@ class Outbound(asyncio.Protocol):
                 f"it chose version {answer.version} of the protocol, which was not offered"
             )
         self._known.check_cluster(answer.sender, answer.cluster_id)
+        if answer.revision < REVISION_MIN:
+            raise MemberTooOld(f"it reads revision {answer.revision} of the messages")
         self.cluster_id, self.version, self.revision = answer.cluster_id, answer.version, answer.revision
         self.welcomed.set_result(answer.version)
 

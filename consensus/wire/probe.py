@@ -16,7 +16,7 @@ from consensus.errors import MalformedMessage
 from consensus.membership import Member
 from consensus.raft.messages import encode
 from consensus.wire.framing import FrameReader, frame
-from consensus.wire.handshake import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Hello, decode
+from consensus.wire.handshake import PROTOCOL_VERSION_MAX, Hello, decode
 from consensus.wire.tls import member_uri
 
 _CONNECT_TIMEOUT_S = 3.0
@@ -44,7 +44,7 @@ def probe(member: Member, *, cluster: str, node_id: str, recovered_at: int, secu
         link = socket.create_connection((member.host, member.port), timeout=_CONNECT_TIMEOUT_S)
     except (OSError, UnicodeError):
         return Presence.ABSENT
-    versions = PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX
+    versions = 1, PROTOCOL_VERSION_MAX  # A member of any release must answer.
     hello = Hello(*versions, cluster, node_id, member.id, b"", _NEWEST_INDEX, recovered_at)
     with link:
         link.settimeout(limits.HANDSHAKE_TIMEOUT_S)

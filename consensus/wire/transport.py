@@ -24,7 +24,7 @@ from consensus import limits
 from consensus.config import Address, ReplicaConfig
 from consensus.errors import ClusterDiffers, IdentityRefused, LeftBehind, MalformedMessage
 from consensus.membership import Location
-from consensus.raft.messages import Message, Notice, encode, encode_for
+from consensus.raft.messages import Message, Notice, encode
 from consensus.wire.framing import frame
 from consensus.wire.handshake import Hello, KnownMembership, RecoveryProof
 from consensus.wire.links import Inbound, Outbound
@@ -213,11 +213,10 @@ class TcpTransport:
     def send(self, peer_id: str, messages: Sequence[Message]) -> None:
         """Sends messages to a peer; drops the last ones if its buffer is full."""
         link = self._outbound.get(peer_id)
-        version, revision = (0, 0) if link is None else (link.version, link.revision)
         frames: list[bytes] = []
         size_bytes = 0
         for message in messages:
-            each = frame(encode_for(version, message, revision))
+            each = frame(encode(message))
             if link is None or not link.room_for(size_bytes + len(each)):
                 break
             frames.append(each)

@@ -21,10 +21,6 @@ from stele.wire.problem_rules import is_answer_too_large
 
 CONSOLE_PART_BLOCKS_MAX = 100_000
 
-_OLD_NODE = (
-    "not shown while the leader has an older version: erasures, files, changes of tables, unreadable tables"
-)
-
 _Row = TypeVar("_Row", bound=Commit)
 
 
@@ -102,13 +98,7 @@ class Search(Generic[_Row]):
     async def _acts(self) -> tuple[list[Act], range]:
         """Fetch events such as erasures for the next range of blocks; return them and the range."""
         part, query = self.left[: self._part_blocks], self.wanted.within(self.left).acts_query()
-        try:
-            page = await self.api.get(self.call, "ledgers", self.call.names[0], "acts", kind=ActPage, **query)
-        except Refused as refused:
-            if refused.slug != "route-unknown":
-                raise
-            self.covered, self.notes[_OLD_NODE] = coverage(self.wanted, self.head_seq), None
-            return [], part
+        page = await self.api.get(self.call, "ledgers", self.call.names[0], "acts", kind=ActPage, **query)
         self.covered = self.covered or coverage(self.wanted, self.head_seq, page)
         self.notes |= dict.fromkeys(page.omissions)
         if page.next is not None:

@@ -24,9 +24,6 @@ async def attachments_of(call: Call, api: OwnApi, path: tuple[str, ...]) -> list
     try:
         found: Attachments = await api.get(call, *path, "attachments", kind=Attachments, history="true")
     except Refused as refused:
-        if refused.slug == "unknown-parameter":  # The leader has version 0.2.0.
-            found = await api.get(call, *path, "attachments", kind=Attachments, superseded="true")
-            return found.attachments
         if refused.slug not in ("not-found", "erased"):
             raise
         return []

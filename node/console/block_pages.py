@@ -73,8 +73,7 @@ async def _system_tables(call: Call, api: OwnApi) -> _SystemTables:
     try:
         found: Inventory = await api.get(call, "ledgers", call.names[0], "inventory", kind=Inventory)
     except Refused as refused:
-        # An unfinished import has no inventory, nor has a leader of version 0.2.0.
-        if refused.slug not in ("ledger-importing", "route-unknown"):
+        if refused.slug != "ledger-importing":  # An unfinished import has no inventory.
             raise
         return _SystemTables(frozenset())
     return _SystemTables(frozenset(each.id for each in found.tables if each.system))

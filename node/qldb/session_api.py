@@ -288,7 +288,7 @@ class SessionCommands:
             check_definition(call.principal, ledger, change)
             made = self.statements.command(transaction.view, by, tx, change)
             if isinstance(made, Erase):
-                submitted = self.writer.erase(made)
+                submitted = self.writer.committer.submit(made)
             else:
                 submitted = self.writer.define(made, call.principal, sender.import_id())
             outcome = await self._outcome(ledger, tx, by, submitted)

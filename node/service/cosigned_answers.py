@@ -47,7 +47,6 @@ from stele.verify.note import VerifierKey, parse_signature_line
 from stele.wire import errors
 from stele.wire.documents import AnswerSignatures
 from stele.wire.postgres import Column
-from stele.wire.problem_rules import is_answer_too_large
 from storage.errors import BlockUnknown, LedgerImporting, TableUnknown
 from storage.rows import Sealed
 
@@ -111,12 +110,6 @@ class _Uncovered(Problem):
 
 class _Refusal(errors.Problem, frozen=True):
     type: str = ""
-
-    @property
-    def is_of_older_node(self) -> bool:
-        lacks_member = self.slug == "invalid-field" and self.field in ("dialect", "time_zone")
-        # This node's own run has kept the limits of a large answer.
-        return lacks_member or is_answer_too_large(self) or self.slug == "route-unknown"
 
 
 @dataclass
@@ -281,7 +274,6 @@ class CosignedAnswers:
         """Run a query on all replicas, until the quorum is met or no more signatures are expected.
 
         Returns (this node's signed result, votes for the result, votes for the list of queried tables).
-        Older replicas do not sign that list.
         """
         loop = asyncio.get_running_loop()
         votes, table_votes = _Votes(self.signing, quorum), _Votes(self.signing, quorum)
@@ -373,12 +365,6 @@ async def _sent(
     return _decoded(*await ask_replica(node_id, question, ledger_id, min_seq))
 
 
-def lacks_parameter(status: int, body: bytes) -> bool:
-    """Whether a replica's response says that it does not know a parameter of the request."""
-    answer = _decoded(status, body)
-    return isinstance(answer, _Refusal) and answer.slug == "unknown-parameter"
-
-
 def _decoded(status: int, body: bytes) -> AnswerSignatures | _Refusal:
     if not status:
         return _Refusal(detail=body.decode("utf-8", "replace"))
@@ -450,9 +436,5 @@ class _Votes:
         if not self._quorum.is_met_by({key.key_id for keys in self._keys.values() for key in keys}):
             detail = "too few of the requested signers are replicas of this cluster"
             return Problem("cosigners-unknown", detail, field="signers")
-        older = [name for name, each in self.refusals.items() if each.is_of_older_node]
-        if not self.may_be_met(self._keys.keys() - older):
-            detail = f"{', '.join(older)}: an older version, which cannot cosign this. Upgrade all nodes"
-            return Problem("upgrade-incomplete", detail)
         reasons = "; ".join(f"{name}: {each.detail}" for name, each in sorted(self.refusals.items()))
         return Problem("not-cosigned", f"too few replicas signed the answer ({reasons})", field="signers")

@@ -30,7 +30,6 @@ from node.service.authors import principal_in
 from node.service.constraint_validation import InvalidDocument, Validation
 from node.service.referencing import check_targets, concealed, resolved
 from node.stamps import Stamps
-from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.names import table_name
 from stele.rules.declaration import Declaration
 from stele.rules.references import references_of
@@ -45,7 +44,6 @@ from storage.commands import (
     CreateTable,
     DropIndex,
     DropTable,
-    Erase,
     Operation,
     SignedOperation,
     Transact,
@@ -411,16 +409,6 @@ class Writer:
             if each.unique or each.provable
         ]
         return replace(UndropWithIndexes(*fields), indexes=tuple(indexes)) if indexes else command
-
-    async def erase(self, command: Erase) -> Outcome:
-        """Commit an erasure; return its outcome, even a refusal. Raises what Committer.submit raises.
-
-        `ignores_deletions` exempts tombstones from retention rules. It is turned off if some node is too old.
-        """
-        try:
-            return await self.committer.submit(command)
-        except UpgradeIncomplete:
-            return await self.committer.submit(replace(command, ignores_deletions=False))
 
     async def read_in_turn(
         self,

@@ -12,7 +12,7 @@ import structlog
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from node.ledger.committer import CommitError
 from node.notices import VersionKnown, decode_notice, encode_notice, is_about_versions
-from storage.commands import Command, CreateTable, RequireVersion
+from storage.commands import Command, RequireVersion
 from storage.outcomes import Outcome
 from storage.versions.command_versions import least_version
 
@@ -20,12 +20,6 @@ _log = structlog.get_logger("node.upgrading")
 
 UPGRADE_S_MAX = 3600.0
 """The time that a rolling upgrade may take after a node's start, before that node raises an alarm."""
-
-TABLE_LIMIT_VERSION = 4
-"""The first protocol version that enforces the limit of tables in a ledger.
-
-Older nodes create more tables than a ledger may have, which the others refuse.
-"""
 
 
 class UpgradeIncomplete(CommitError):
@@ -42,8 +36,6 @@ class Members(Protocol):
 
 class KnownVersion(Protocol):
     """The members of a store that this module uses (storage.store.Store)."""
-
-    def has_all_tables(self, ledger: str) -> bool: ...
 
     def ledgers(self) -> Sequence[object]: ...
 
@@ -81,48 +73,46 @@ class Upgrading:
         self._store = store
         self._replica = replica
         self._submit = submit
-        self._excludes_older = False
-        """Whether this leader has put RequireVersion into the log."""
+        self._proposed_version = 0
+        """The version of the last RequireVersion that this leader has put into the log; 0 for none."""
         self._version = store.members_version
         self._told: dict[str, int] = {}
         """The cluster-wide protocol version last sent to each connected member, by member id."""
         self.links_changed = asyncio.Event()
         """Set it when a member connects, disconnects, joins or leaves."""
 
+    @property
+    def _spoken_version(self) -> int:
+        """The highest version that all members speak. Members below the minimum cannot connect."""
+        return min(max(self._version, PROTOCOL_VERSION_MIN), PROTOCOL_VERSION_MAX)
+
     def admit(self, command: Command) -> None:
         """Raise UpgradeIncomplete for a command that a member may not know.
 
-        Once all members are upgraded, submit RequireVersion ahead of the command, to keep older nodes out.
+        Submit RequireVersion for the version of all members ahead of the command. That keeps older nodes out,
+        and ends the old rules of an upgraded store even while a member is down.
         """
-        if self._version < PROTOCOL_VERSION_MAX:
-            self._check_known(command)
-        if self._version >= PROTOCOL_VERSION_MAX and not self._excludes_older:
-            self._excludes_older = True
-            self._submit(RequireVersion(PROTOCOL_VERSION_MAX)).add_done_callback(self._excluded)
+        if self._spoken_version < PROTOCOL_VERSION_MAX:
+            self.require(least_version(command))
+        if self._proposed_version < (version := self._spoken_version):
+            self._proposed_version = version
+            self._submit(RequireVersion(version)).add_done_callback(self._required)
 
-    def _excluded(self, submitted: asyncio.Future[Outcome]) -> None:
+    def _required(self, submitted: asyncio.Future[Outcome]) -> None:
         if submitted.cancelled() or submitted.exception() is not None:
-            self._excludes_older = False
+            self._proposed_version = 0
 
     def leadership(self, leads: bool) -> None:
         """After a change of leader, forget that RequireVersion was proposed: the entry may be lost."""
-        self._excludes_older = False
-
-    def _check_known(self, command: Command) -> None:
-        least = least_version(command)
-        if isinstance(command, CreateTable) and self._store.has_all_tables(command.ledger):
-            least = max(least, TABLE_LIMIT_VERSION)
-        self.require(least)
+        self._proposed_version = 0
 
     def require(self, least: int) -> None:
         """Raise UpgradeIncomplete unless all members speak this version."""
-        if least <= PROTOCOL_VERSION_MIN:
-            return  # Members that do not speak it cannot connect.
         if least <= self._store.required_version:
             return  # Older nodes stop at this version's entry in the log.
-        if least > self._version:
+        if least > self._spoken_version:
             self.check()
-        if least > self._version:
+        if least > self._spoken_version:
             raise UpgradeIncomplete(self._why_refused(least))
 
     def written(self) -> None:
@@ -131,7 +121,7 @@ class Upgrading:
         Call it after applying a write. If all members support that version and the command that enables it
         (RequireVersion) is overdue, `alarms` will report this.
         """
-        if self._is_overdue() and self._version >= PROTOCOL_VERSION_MAX:
+        if self._is_overdue() and self._spoken_version >= PROTOCOL_VERSION_MAX:
             self._was_skipped = True
 
     def _is_overdue(self) -> bool:
@@ -146,7 +136,7 @@ class Upgrading:
         if not self._is_overdue() or not self._store.ledgers():
             return []
         older = self._older_than(PROTOCOL_VERSION_MAX)
-        if self._version < PROTOCOL_VERSION_MAX and older:
+        if self._spoken_version < PROTOCOL_VERSION_MAX and older:
             why = f"{older}. Upgrade, start or remove them; one that is upgraded already may be compromised"
         elif self._was_skipped:
             why = (

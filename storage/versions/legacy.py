@@ -11,21 +11,19 @@ from functools import cache
 
 from stele.rules.erasure import DAY_US
 from stele.rules.errors import Waiver
-from storage.commands import Command, ImportedBlock, ReleaseHold, RequestApproval, SetApprovals
+from storage.commands import Command, ReleaseHold, RequestApproval, SetApprovals
 from storage.outcomes import Refused
-
-STRICT_VERSION = 6
-OWN_AGE_VERSION = 7
-UNIQUE_ID_VERSION = 8
-MARKED_REQUEST_VERSION = 9
-LONG_NONCE_VERSION = 10
-OWN_STATEMENT_VERSION = 11
-SHARED_RULES_VERSION = 12
-WHOLE_RECORD_VERSION = 13
-TAKEN_KEY_VERSION = 14
-LAST_WRITE_VERSION = 14
-SOURCE_CONTEXT_VERSION = 14
-COUNTERS_VERSION = 14
+from storage.versions.command_versions import (
+    COUNTERS_VERSION,
+    LONG_NONCE_VERSION,
+    MARKED_REQUEST_VERSION,
+    OWN_AGE_VERSION,
+    OWN_STATEMENT_VERSION,
+    SHARED_RULES_VERSION,
+    STRICT_VERSION,
+    UNIQUE_ID_VERSION,
+    WHOLE_RECORD_VERSION,
+)
 
 _IMPORTED_BEFORE = {
     Waiver.ERASURE_ON_HOLD: STRICT_VERSION,
@@ -45,10 +43,6 @@ _TWINS: dict[type, Waiver] = {
 }
 """Commands that a stricter subclass has replaced, and the rule that each does not obey."""
 
-_MEMBERS_OF_SHARED_RULES = b'"declaration":', b'"write_once_seq":', b'"system":'
-_MEMBERS_OF_WHOLE_RECORDS = (
-    b'"concealed_holds":', b'"primary_key":', b'"references":', b'"op":"*"', b'"subtype":', b'"default":',
-)  # fmt: skip
 _SHORT_NONCE_LENGTH = 32
 _SHORT_NONCE_PREFIX_LENGTH = 12
 
@@ -78,11 +72,11 @@ class Legacy:
         self.freezes_moved_ledgers = version < WHOLE_RECORD_VERSION
         self.erases_kept_contexts = version < WHOLE_RECORD_VERSION
         self.reserves_no_names = version < WHOLE_RECORD_VERSION
-        self.reuses_erased_keys = version < TAKEN_KEY_VERSION
+        self.reuses_erased_keys = version < COUNTERS_VERSION
         """Whether an insert may reuse an erased document's key in a table that foreign keys refer to."""
-        self.keeps_ledgers_after_any_block = version < LAST_WRITE_VERSION
+        self.keeps_ledgers_after_any_block = version < COUNTERS_VERSION
         """Whether a ledger's retention counts from its last block of any kind, not from its last write."""
-        self.position_keeps_context = version < SOURCE_CONTEXT_VERSION
+        self.position_keeps_context = version < COUNTERS_VERSION
         """Whether a PostgreSQL source's saved replication position counts as a transaction's content.
 
         A transaction's context (application metadata) is erased once all its contents are erased. With this
@@ -130,7 +124,7 @@ def legacy_of_missed(received_version: int, own_version: int = 0) -> Legacy:
     Uses the snapshot's `received_version`, capped below SHARED_RULES_VERSION, because the blocks may have
     been imported before the stricter checks applied. Uses this node's `own_version` if that is higher.
     """
-    return legacy_at(max(own_version, min(received_version, SHARED_RULES_VERSION - 1)))
+    return legacy_at(max(own_version, min(received_version, OWN_STATEMENT_VERSION)))
 
 
 def is_twin(command: Command) -> bool:
@@ -148,29 +142,3 @@ def waived_for(command: Command) -> Waiver:
 def prolonged_days(keep_days: int, last_at_us: int, at_us: int) -> int:
     """Extend a ledger's retention by the days that its time was set back, from `last_at_us` to `at_us`."""
     return keep_days + max(0, -(-(last_at_us - at_us) // DAY_US)) if keep_days else 0
-
-
-def version_of_block(block: ImportedBlock) -> int:
-    """The protocol version that the import of this block requires; 0 for any.
-
-    5 for a block with `released_by` or `Signed.nonce`. 6 for `CatalogueEntry.released_in`, or for missing
-    contents: earlier versions do not check that a later block has erased them. 12 for a system table, or a
-    table with a declaration. 13 for concealed holds, keys, references or products. 14 for the table of
-    counters.
-    """
-    nonce, found = b'"nonce":', 0
-    if nonce in block.information:
-        found = 5
-    for each in block.revisions:
-        is_entry = b'"table":"$tables@0"' in each.leaf
-        if is_entry and b'"counters":' in each.payload:
-            return COUNTERS_VERSION
-        if is_entry and any(member in each.payload for member in _MEMBERS_OF_WHOLE_RECORDS):
-            return WHOLE_RECORD_VERSION
-        if is_entry and any(member in each.payload for member in _MEMBERS_OF_SHARED_RULES):
-            return SHARED_RULES_VERSION
-        if each.erased_by is not None or (is_entry and b'"released_in":' in each.payload):
-            return 6
-        if nonce in each.leaf or (is_entry and (nonce in each.payload or b'"released_by":' in each.payload)):
-            found = 5
-    return found

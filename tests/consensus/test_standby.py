@@ -7,7 +7,7 @@ import pytest
 
 from consensus import membership
 from consensus.membership import Location, Member, Membership, MembershipInvalid
-from consensus.raft.messages import Contacts, decode_frame, encode_for
+from consensus.raft.messages import Contacts, decode_frame, encode
 from tests.consensus.test_membership import refusal
 
 PLAIN = Membership((Member("n0", "a", "h", 1), Member("n1", "a", "h", 2)))
@@ -17,16 +17,13 @@ MARKED = PLAIN.with_learner(Member("s", "far", "h", 3, standby=True))
 def test_a_membership_without_a_standby_has_the_released_bytes():
     members = [["n0", "a", "h", 1, "", True, b"", False], ["n1", "a", "h", 2, "", True, b"", False]]
     assert membership.encode(PLAIN) == msgspec.msgpack.encode([members, []])
-    assert encode_for(3, Contacts(5, PLAIN)) == msgspec.msgpack.encode([17, 5, [members, []]])
-    for version in (4, 12, 13):
-        assert encode_for(version, Contacts(5, PLAIN)) == msgspec.msgpack.encode([17, 5, [members, [], 0]])
 
 
 def test_the_mark_outlasts_new_disks_and_addresses():
     changed = MARKED.with_incarnation("s", b"1" * 16).with_incarnation("s", b"2" * 16)
     changed = changed.with_location("s", Location("elsewhere", 9))
     assert membership.decode(membership.encode(changed)) == changed
-    assert decode_frame(encode_for(13, Contacts(5, changed))) == Contacts(5, changed)
+    assert decode_frame(encode(Contacts(5, changed))) == Contacts(5, changed)
     assert (changed["s"].standby, changed["s"].voter, changed["s"].returning) == (True, False, False)
     assert refusal(changed.promoted, "s") == "member-is-standby"
 

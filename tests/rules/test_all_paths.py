@@ -31,8 +31,7 @@ from storage.commands import (
     SignedRelease,
 )
 from storage.errors import ClockBehind, RulesViolated
-from storage.versions.command_versions import LATEST_VERSION
-from storage.versions.legacy import SHARED_RULES_VERSION
+from storage.versions.command_versions import LATEST_VERSION, SHARED_RULES_VERSION
 from tests.storage.apply.signing import rule, set_rules, signed_operation, write
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.index.replica import Replica

@@ -1,4 +1,4 @@
-"""A store of a previous format is converted when it is opened, and when it arrives as a snapshot."""
+"""A store of a previous format is converted when it is opened."""
 
 from __future__ import annotations
 
@@ -86,16 +86,17 @@ def test_a_store_that_counts_already_is_converted_without_reading_it(
     committed(written.one(written.transact(written.put("cars", "new", {}))))
 
 
-@pytest.mark.parametrize("with_maps", [True, False])
-def test_a_snapshot_of_the_previous_format_is_converted(
-    written: Driver, tmp_path: Path, with_maps: bool
+def test_a_snapshot_of_a_previous_format_is_refused_until_it_is_converted(
+    written: Driver, tmp_path: Path
 ) -> None:
     applied = written.store.machine.applied_index
     copy = tmp_path / "copy"
     go_back(written.store.engine)
     written.store.engine.checkpoint(copy)
+    with pytest.raises(FormatUnknown, match="Stop all nodes, upgrade them"):
+        check_received(copy, applied)
     for _ in range(2):
-        upgrade_closed(copy, with_maps=with_maps)
+        upgrade_closed(copy)
         check_received(copy, applied)
 
 

@@ -11,7 +11,7 @@ from msgspec import UNSET, Meta, UnsetType
 from node.access.aws_credentials import AwsCredentials
 from node.access.people import People
 from node.access.registry import GrantDocument, Registry, Token
-from node.access.roles import PRINCIPAL, RESERVED, Grant, is_provided
+from node.access.roles import PRINCIPAL, RESERVED, Grant
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate, bearer_token
@@ -20,18 +20,12 @@ from node.api.edge.route import FORWARDED, Call, Routes
 from node.api.v1.schemas import Moment, Name, Strict
 from node.ledger.reads import Reads
 from node.problems import Problem
-from node.upkeep.upgrading import Upgrading
 from stele.format.api_token import HASH_PATTERN, key_id_of, token_hash
 from stele.format.errors import InvalidTime
 from stele.format.times import datetime_of, format_time, parse_time
 from stele.wire.access import FIRST_ROLES, AwsKey, GrantInfo, GrantList, TokenInfo, TokenList, Whoami
 
 ROUTES = Routes("access", "/v1/access")
-
-SIGN_IN_VERSION = 12
-"""The first protocol version with grants to people and groups, and with the role `backup`. Older nodes could
-not revoke such grants.
-"""
 
 PrincipalName = Annotated[str, Meta(pattern=f"^{PRINCIPAL.pattern}$")]
 
@@ -170,11 +164,9 @@ async def list_grants(call: Call, registry: Registry, reads: Reads) -> WholeAnsw
     "/grants/{principal}/{role}",
     {200: "The principal had the role already.", 201: "The principal has the role."},
     permission="grant",
-    problems=("access-refused", "upgrade-incomplete"),
+    problems=("access-refused",),
 )
-async def put_grant(
-    call: Call, query: ScopeQuery, registry: Registry, upgrading: Upgrading
-) -> WholeAnswer[GrantInfo]:
+async def put_grant(call: Call, query: ScopeQuery, registry: Registry) -> WholeAnswer[GrantInfo]:
     """Grant a role on the cluster, on a ledger or on a table.
 
     The ledger or table need not exist yet. A grant belongs to the name, and stays until it is revoked, even
@@ -185,8 +177,6 @@ async def put_grant(
     if grant.role == "backup" and grant.ledger is not None:
         detail = "a backup copies all ledgers: grant the role backup on the cluster, without a ledger"
         raise Problem("invalid-parameter", detail, field="ledger")
-    if grant.role not in FIRST_ROLES or is_provided(grant.principal):
-        upgrading.require(SIGN_IN_VERSION)
     is_new = await registry.add_grant(grant, call.principal.name)
     return answer_struct(_grant(grant.principal, grant), status=201 if is_new else 200)
 

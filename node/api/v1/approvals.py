@@ -24,7 +24,6 @@ from node.problems import Problem
 from node.service.former_keys import check_former_keys
 from node.service.views import Views
 from node.service.writer import Writer
-from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.format.signed_write import ApprovalRule
@@ -36,7 +35,6 @@ from storage.commands import (
     EndApproval,
     Erase,
     Operation,
-    RequestApproval,
     RequestApprovalOnce,
     SignApproval,
     Transact,
@@ -138,17 +136,7 @@ async def post_approval(
         await check_former_keys(writer.store, writer.reads, command)
     await registry.record_groups(call.principal)
     expires_at = at + body.wanted.expires_in_s * 1_000_000
-    try:
-        try:
-            await writer.submit(RequestApprovalOnce(ledger, command, expires_at, query.wanted_ledger))
-        except UpgradeIncomplete:
-            if not isinstance(command, Erase):
-                raise
-            # For older nodes, a retention keeps deletions, too.
-            command = msgspec.structs.replace(command, ignores_deletions=False)
-            await writer.submit(RequestApprovalOnce(ledger, command, expires_at, query.wanted_ledger))
-    except UpgradeIncomplete:  # Still older nodes do not bind signatures to the request.
-        await writer.submit(RequestApproval(ledger, command, expires_at, query.wanted_ledger))
+    await writer.submit(RequestApprovalOnce(ledger, command, expires_at, query.wanted_ledger))
     return answer_struct(described(writer, ledger, _waiting(writer, ledger, tx)), status=201)
 
 

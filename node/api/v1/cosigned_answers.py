@@ -34,7 +34,7 @@ from node.api.v1.queries import ask_of, parse_statement
 from node.api.v1.schemas import QueryBody
 from node.problems import Problem
 from node.query.messages import StatementRequest
-from node.service.cosigned_answers import CosignedAnswers, Question, lacks_parameter
+from node.service.cosigned_answers import CosignedAnswers, Question
 from node.trust.quorum import CosignerQuorum, QuorumInvalid
 from stele.format.errors import InvalidTime
 from stele.format.times import format_time, parse_time
@@ -110,7 +110,7 @@ class QuestionBody(QueryBody, kw_only=True, frozen=True):
     body_size_bytes_max=_BODY_SIZE_BYTES_MAX,
     content=Content(JSON, {"type": "object"}),
     work_timeout_s=2 * _RUN_TIMEOUT_S,
-    problems=(*_PROBLEMS, "cosigners-unknown", "replicas-disagree", "upgrade-incomplete", "log-key-missing"),
+    problems=(*_PROBLEMS, "cosigners-unknown", "replicas-disagree", "log-key-missing"),
 )
 async def post_cosigned_query(
     call: Call,
@@ -175,17 +175,12 @@ async def _ask_replica(
         scans=ask.scans,
     )
     members = msgspec.to_builtins(body)
-    del members["dialect"], members["parameter_types"]  # Older nodes refuse them.
     members |= {} if ask.postgres is None else ask.postgres.members()
     path = call.raw_path.partition("?")[0].rpartition("/")[0]
     target = f"{path}/signatures?consistency=snapshot&ledger_id={ledger_id.hex()}&min_seq={min_seq}"
-    encoded = msgspec.json.encode(members)
     if ask.timeout_s is not None:
-        timed = f"{target}&{urlencode({TIMEOUT: ask.timeout_s})}"
-        status, answer = await forwarder.post_as(call, node_id, timed, encoded)
-        if not lacks_parameter(status, answer):  # An older node may still be in time.
-            return status, answer
-    return await forwarder.post_as(call, node_id, target, encoded)
+        target += f"&{urlencode({TIMEOUT: ask.timeout_s})}"
+    return await forwarder.post_as(call, node_id, target, msgspec.json.encode(members))
 
 
 @ROUTES(

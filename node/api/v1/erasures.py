@@ -239,7 +239,7 @@ async def erase_revisions(
     if not call.has_flag(_REPEAT):
         _check_not_moved(writer.store, command)
     await check_former_keys(writer.store, writer.reads, command)
-    outcome = committed(writer.accepted(command, await writer.erase(command)))
+    outcome = committed(writer.accepted(command, await writer.committer.submit(command)))
     location = _ERASURE.format(ledger=ledger, seq=outcome.seq)
     response = answer_struct(await progress.describe(ledger, outcome.seq), status=202, location=location)
     if outcome.repeated:

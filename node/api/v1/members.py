@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from consensus.membership import Member, Membership
 from consensus.replica import Replica
-from consensus.wire.handshake import STANDBY_VERSION
 from node import limits
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
@@ -17,7 +16,6 @@ from node.config import AddressInvalid, Config, address, check_http_url, is_loop
 from node.problems import Problem
 from node.trust.signing import Signing
 from node.upkeep.membership import MembershipWatch
-from node.upkeep.upgrading import Upgrading
 from stele.client import Invalid
 from stele.client.transport.route import is_downgrade, parse_endpoint
 from stele.wire.cluster import MemberInfo
@@ -40,14 +38,13 @@ ROUTES = Routes("cluster", "/v1/cluster/members")
         "member-exists",
         "member-retired",
         "member-is-standby",
-        "upgrade-incomplete",
         "address-in-use",
         "other-cluster",
         "too-many-members",
     ),
 )
 async def add_member(
-    call: Call, bodies: Bodies, config: Config, replica: Replica, watch: MembershipWatch, upgrading: Upgrading
+    call: Call, bodies: Bodies, config: Config, replica: Replica, watch: MembershipWatch
 ) -> WholeAnswer[MemberInfo]:
     """Add a node to the cluster as a learner or a standby.
 
@@ -64,8 +61,6 @@ async def add_member(
     member = _member_of(asked, config)
     if not call.principal.may("grant"):
         member = replace(member, http="")
-    if member.standby:
-        upgrading.require(STANDBY_VERSION)
     await replica.check_cluster(member)
     existing = (await watch.settled()).get(member.id)
     if existing is not None and _same_place(existing, member):

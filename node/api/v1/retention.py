@@ -18,7 +18,6 @@ from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.views import Views
 from node.service.writer import Writer
-from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.errors import InvalidName
 from stele.format.hold import Hold, release_text
 from stele.format.names import check_document_key
@@ -26,7 +25,7 @@ from stele.rules.changes import HOLD_REASON_LENGTH_MAX, RELEASE_KEYS_MAX, RETENT
 from stele.verify.errors import VerificationError
 from stele.verify.note import VerifierKey, parse_signature_line, split_note
 from stele.wire import retention as wire
-from storage.commands import ConcealHold, PlaceHold, PlaceHoldById, ReleaseHold, SetRetention, SignedRelease
+from storage.commands import ConcealHold, PlaceHold, PlaceHoldById, SetRetention, SignedRelease
 from storage.erasure.retention import TableRules
 
 ROUTES = Routes("retention", "/v1/ledgers/{ledger}/tables/{table}")
@@ -144,10 +143,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     terms = wanted.key, wanted.prefix, wanted.reason, wanted.release_keys, wanted.release_quorum
     plain = place(ledger, table, *terms, *origin, table_id)
     salt = b"" if _is_of_older_client(call) else writer.stamps.salt()
-    try:
-        outcome = await writer.commit(replace(plain, terms_salt=salt))
-    except UpgradeIncomplete:  # A hold must not wait for the end of an upgrade.
-        outcome = await writer.commit(plain)
+    outcome = await writer.commit(replace(plain, terms_salt=salt))
     rules = writer.store.table_rules(*call.names)
     (placed,) = [each for each in rules.holds if each.id == outcome.seq]
     described = _described(rules, placed)
@@ -204,11 +200,7 @@ async def release_hold(
     found = next((each for each in rules.holds if each.id == int(hold)), None)
     signatures = () if found is None else _signatures(rules, found, signed.notes)
     origin = origin_of(call, query, writer)
-    release = ledger, table, int(hold), signatures, *origin
-    try:
-        await writer.submit(SignedRelease(*release))
-    except UpgradeIncomplete:  # Older nodes check the signatures, but do not record them.
-        await writer.submit(ReleaseHold(*release))
+    await writer.submit(SignedRelease(ledger, table, int(hold), signatures, *origin))
     return answer_struct(_rules(call, writer.store.table_rules(ledger, table)))
 
 

@@ -20,9 +20,6 @@ ANSWER_TIMEOUT_S = 0.5
 After a timeout, the voter's previous report is used, unless its disk has been replaced since.
 """
 
-_ANSWERS_SINCE_VERSION = 11
-"""The first protocol version in which nodes report their keys. Older nodes are assumed to cosign."""
-
 
 class _Lack(NamedTuple):
     text: str
@@ -80,8 +77,6 @@ class VoterKeys:
 
     async def _lacks(self, voter_ids: Collection[str]) -> list[_Lack]:
         loop = asyncio.get_running_loop()
-        versions = self._replica.versions()
-        voter_ids = [each for each in voter_ids if not 0 < versions.get(each, 0) < _ANSWERS_SINCE_VERSION]
         answers = []
         for each in voter_ids:
             if each != self._node_id and self._replica.notify(each, encode_notice(KeysAsked())):

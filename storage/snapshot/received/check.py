@@ -13,7 +13,7 @@ from storage import keys, rows
 from storage.apply.recovery import load_journals, load_ledgers, load_without_maps, save_trees
 from storage.check.findings import Progress
 from storage.check.fsck.journal import CheckedJournal
-from storage.conversion.format_upgrade import STORE_FORMAT
+from storage.conversion.format_upgrade import PREVIOUS_FORMATS, STORE_FORMAT
 from storage.database.engine import Engine
 from storage.errors import FormatUnknown, InvariantBroken, RulesViolated
 from storage.journal.tree import JournalTree
@@ -37,10 +37,14 @@ def check_received(path: Path, applied_index: int) -> None:
     """
     engine = Engine(path, read_only=True)
     try:
-        if engine.get(keys.FORMAT) != STORE_FORMAT:
+        if (found := engine.get(keys.FORMAT)) != STORE_FORMAT:
+            why = (
+                "an older version of Stele. Stop all nodes, upgrade them, and start them"
+                if found in PREVIOUS_FORMATS
+                else "a newer version of Stele; upgrade this node"
+            )
             raise FormatUnknown(
-                f"the snapshot's format is {engine.get(keys.FORMAT)!r}, not {STORE_FORMAT!r}: its sender has "
-                "a newer version of Stele; upgrade this node"
+                f"the snapshot's format is {found!r}, not {STORE_FORMAT!r}: its sender has {why}"
             )
         required = int.from_bytes(engine.get(keys.REQUIRED_VERSION) or b"", "big")
         if required > LATEST_VERSION:

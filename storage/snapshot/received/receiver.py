@@ -12,7 +12,6 @@ import msgspec
 
 from stele.common.files import replacing
 from storage.check.findings import Progress, no_progress
-from storage.conversion.format_upgrade import upgrade_closed
 from storage.database import directory
 from storage.database.directory import Step, nothing
 from storage.database.engine import RaftRows
@@ -181,7 +180,7 @@ class ReceivedSnapshot:
         self._close()
 
     def check(self, applied_index: int, cancelled: threading.Event) -> None:
-        """Verifies the received snapshot, and converts one of a previous format. May take long.
+        """Verifies the received snapshot. May take long.
 
         Raises SnapshotCancelled, SnapshotInvalid if the files are unreadable or do not match the sender's
         digest, and the errors of `check_received` if they are not a valid store.
@@ -203,13 +202,6 @@ class ReceivedSnapshot:
             raise SnapshotCancelled("the node stops")
         if name is None or digest != name.digest:
             raise SnapshotInvalid("a snapshot that was received is not the one that was sent")
-
-        def go_on(_done: int, _at_most: int) -> None:
-            if cancelled.is_set():
-                raise SnapshotCancelled("the node stops")
-
-        # A node with data computes its own state maps.
-        upgrade_closed(files, go_on, with_maps=not self._has_data())
         check_received(files, applied_index)
 
     def complete(

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 from typing import get_args
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -18,10 +19,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from consensus import limits, membership
-from consensus.errors import MalformedMessage, NotLeader, OutcomeUnknown
+from consensus.errors import MalformedMessage, MemberTooOld, NotLeader, OutcomeUnknown
 from consensus.membership import Member, Membership
 from consensus.raft.messages import (
-    REVISION,
     Append,
     AppendResponse,
     Contacts,
@@ -37,10 +37,9 @@ from consensus.raft.messages import (
     VoteResponse,
     decode_frame,
     encode,
-    encode_for,
 )
 from consensus.raft.snapshot import Snapshot
-from consensus.wire import handshake
+from consensus.wire import handshake, links
 from consensus.wire.framing import FrameReader, frame
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, Hello, Welcome
 from consensus.wire.handshake import decode as decode_handshake
@@ -214,6 +213,7 @@ WELCOME = frame(encode(Welcome("n0", PROTOCOL_VERSION_MAX, revision=1)))
         hello(sender="n0"),
         hello(versions=(PROTOCOL_VERSION_MAX + 1, PROTOCOL_VERSION_MAX + 2)),
         hello(versions=(0, 0)),
+        hello(versions=(3, handshake.PROTOCOL_VERSION_MIN - 1)),
         hello(versions=(2, 1)),
     ],
 )
@@ -295,10 +295,12 @@ async def test_members_know_the_versions_of_each_other(
 ) -> None:
     new, old = PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MAX - 1
     monkeypatch.setattr(handshake, "PROTOCOL_VERSION_MAX", old)
+    for module in (handshake, links):
+        monkeypatch.setattr(module, "PROTOCOL_VERSION_MIN", old)
     async with Cluster(tmp_path) as older:
         replica = older.replicas["n0"]
         await eventually_async(lambda: replica.versions() == {"n1": old, "n2": old}, "n0 reaches everyone")
-        monkeypatch.undo()
+        monkeypatch.setattr(handshake, "PROTOCOL_VERSION_MAX", new)
         await older.stop("n1")
         await eventually_async(lambda: replica.versions() == {"n1": 0, "n2": old}, "n1 is down")
         await older.start("n1")
@@ -323,7 +325,7 @@ def test_every_new_field_of_a_message_has_a_version() -> None:
         "Notice": 1,
         "Member": 9,
         "Membership": 3,
-    }, "leave the new field out for older versions in `encode_for`, then count it here"
+    }, "leave the new field out for older versions in `Transport.send`, then count it here"
 
 
 @pytest.mark.parametrize(
@@ -351,28 +353,8 @@ def test_an_unknown_field_is_refused(message):
         decode_frame(encode([*fields, 0]))
 
 
-def test_revision_0_gets_no_fields_that_it_refuses() -> None:
-    append = Append(1, 2, 3, (), 4, 5, 6, fingerprint=(2, 7), pinned_index=8)
-    answer = AppendResponse(1, True, 5, 0, 0, 2, 7, declines=True, has_backlog=True)
-    assert msgspec.msgpack.decode(encode_for(14, append, 0)) == [12, 1, 2, 3, [], 4, 5, 6]
-    assert msgspec.msgpack.decode(encode_for(14, answer, 0)) == [13, 1, True, 5, 0, 0, 2, 7, True]
-    for message in append, answer:
-        assert decode_frame(encode_for(14, message, 1)) == message
-        assert decode_frame(encode_for(14, message, REVISION + 1)) == message
-
-
-def test_version_3_gets_no_fields_that_it_refuses() -> None:
-    answer = AppendResponse(1, True, 5, 0, 0, 2, 7, declines=True)
-    assert msgspec.msgpack.decode(encode_for(3, answer)) == [13, 1, True, 5, 0, 0, 2, 7]
-    member = Member("n0", "z", "h", 1)
-    contacts = Contacts(4, Membership((member,)))
-    assert msgspec.msgpack.decode(encode_for(3, contacts))[2] == [
-        [["n0", "z", "h", 1, "", True, b"", False]],
-        [],
-    ]
-    for message in answer, contacts:
-        assert decode_frame(encode_for(4, message)) == message
-    recovered = Membership((member,), (), 9)
+def test_a_recovered_membership_keeps_its_index() -> None:
+    recovered = Membership((Member("n0", "z", "h", 1),), (), 9)
     assert membership.decode(membership.encode(recovered)) == recovered
 
 
@@ -443,3 +425,15 @@ async def test_notices_reach_those_who_know_them_and_give_way_to_raft(
         sender.notify(None, bytes(limits.NOTICE_SIZE_BYTES_MAX + 1))
     monkeypatch.setattr(limits, "NOTICE_SEND_BUFFER_SIZE_BYTES_MAX", 0)
     assert sender.notify(None, b"Raft goes first") == 0
+
+
+def test_a_member_of_an_old_version_is_too_old() -> None:
+    with pytest.raises(MemberTooOld, match="Stop all nodes, upgrade them, and start them"):
+        handshake.common_version(Hello(3, handshake.PROTOCOL_VERSION_MIN - 1, "test", "n1", "n0"))
+
+
+async def test_a_member_of_revision_0_gets_no_link(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with patch.object(links, "REVISION", 0):
+        async with Cluster(tmp_path) as older:
+            await eventually_async(lambda: "Stop all nodes, upgrade" in caplog.text, "a member is refused")
+            assert older.replicas["n0"].versions() == {"n1": 0, "n2": 0}

@@ -12,7 +12,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 from typing import Literal
-from urllib.parse import quote
 
 import msgspec
 import pytest
@@ -490,13 +489,3 @@ def test_the_role_backup_copies_and_released_clients_still_list_grants(node, adm
         msgspec.json.decode(node.send(sender, "GET", path).body, type=ReleasedGrants)
     with pytest.raises(Invalid, match="cluster"):
         admin.add_grant("nightly", "backup", ledger="clinic")
-
-
-def test_new_roles_and_principals_wait_for_older_nodes(node, monkeypatch):
-    services = node.node.services
-    monkeypatch.setattr(services.replica, "versions", lambda: {"n1": 11})
-    monkeypatch.setattr(type(services.store), "required_version", 11)
-    monkeypatch.setattr(services.upgrading, "_version", 11)
-    for grant in ("other/backup", f"{quote('group:new')}/reader"):
-        assert node.send(node.admin, "PUT", f"/v1/access/grants/{grant}").slug == "upgrade-incomplete"
-    assert node.send(node.admin, "PUT", "/v1/access/grants/other/reader").status == 201

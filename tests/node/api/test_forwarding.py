@@ -17,7 +17,7 @@ import pytest
 from aiohttp import ClientResponse
 
 from consensus.replica import Replica
-from consensus.wire.handshake import PROTOCOL_VERSION_MIN
+from consensus.wire.handshake import PROTOCOL_VERSION_MAX
 from node import limits
 from node.api.edge import forward
 from node.config import Peer
@@ -388,7 +388,7 @@ def test_a_refusal_of_an_older_leader_may_be_due_to_its_version(
     leader, follower = leader_and_follower(cluster)
     unknown = {"statement": "PURGE TABLE cars"}
     assert "version" not in follower.ask("POST", "/v1/ledgers/books/query", unknown).json["detail"]
-    monkeypatch.setattr(Replica, "versions", lambda self: {leader.config.node_id: PROTOCOL_VERSION_MIN})
+    monkeypatch.setattr(Replica, "versions", lambda self: {leader.config.node_id: PROTOCOL_VERSION_MAX - 1})
     refused = follower.ask("POST", "/v1/ledgers/books/query", unknown)
     assert refused.status == 422
     assert f"the leader, {leader.config.node_id}, has an older version" in refused.json["detail"]

@@ -169,17 +169,6 @@ def test_refusals_leave_no_index(node, books):
     assert books.listed() == []
 
 
-def test_it_waits_for_older_nodes(node, books, monkeypatch):
-    services = node.node.services
-    monkeypatch.setattr(services.replica, "versions", lambda: {"n1": 11})
-    monkeypatch.setattr(type(services.store), "required_version", 11)
-    monkeypatch.setattr(services.upgrading, "_version", 11)
-    assert books.ask(CREATE).slug == node.ask("POST", books.indexes, SETTINGS).slug == "upgrade-incomplete"
-    books.rows("CREATE INDEX ON postings (account)")
-    (ordinary,) = books.listed()
-    assert not {"provable", "sum"} & ordinary.keys()
-
-
 def test_undrop_restores_the_index_of_a_driver(node, ledger, books):
     driver = Driver(node.url, ledger)
     driver.run("CREATE INDEX ON postings (account, day)")

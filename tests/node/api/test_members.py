@@ -351,14 +351,3 @@ def test_no_change_that_the_rest_could_not_commit(own: Cluster) -> None:
     last = leader.ask("DELETE", f"{MEMBERS}/{stays}")
     assert (last.status, last.slug) == (409, "last-voter")
     assert written_through(leader, "alone").status == 201
-
-
-def test_a_standby_is_refused_while_a_node_is_older(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    services = cluster.leader().node.services
-    monkeypatch.setattr(type(services.store), "required_version", 12)
-    monkeypatch.setattr(services.replica, "versions", lambda: {"n1": 13, "n2": 12})
-    services.upgrading._version = 12
-    assert cluster.nodes["n0"].ask("POST", MEMBERS, NEW | {"standby": True}).slug == "upgrade-incomplete"
-    assert cluster.member("n9") is None

@@ -57,12 +57,6 @@ async def test_which_voters_are_waited_for(states: str, missing: list[str], is_r
     assert (await voters.keys.why_unready() is None) is is_ready
 
 
-async def test_a_voter_of_the_first_release_is_not_waited_for() -> None:
-    voters = Voters("recorded", "recorded")
-    voters.answers, voters.versions = False, lambda: {"n1": 3}
-    assert await voters.missing() == []
-
-
 async def test_a_former_answer_counts_only_for_the_same_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     voters = Voters("recorded", "recorded")
     assert await voters.missing() == []

@@ -11,13 +11,20 @@ import pytest
 from consensus.wire.handshake import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from node.upkeep import upgrading
 from node.upkeep.upgrading import UPGRADE_S_MAX, UpgradeIncomplete, Upgrading
-from storage.commands import Command, CreateTable, RequireVersion, Transact, UndropTable
+from storage.commands import Command, RequireVersion, Transact, UndropTable
+from storage.versions.command_versions import COMMAND_VERSIONS
 from tests.node.served import ServedNode
 from tests.waiting import eventually
 
-OLD, NEW, DOWN = PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX, 0
+OLD, NEW, DOWN = PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX + 1, 0
 WRITE = Transact("books", b"", 0, "ann", ())
 NEWER = UndropTable("books", "cars", "cars@1", b"", 0, "ann", b"")
+
+
+@pytest.fixture(autouse=True)
+def _next_release(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(upgrading, "PROTOCOL_VERSION_MAX", NEW)
+    monkeypatch.setitem(COMMAND_VERSIONS, UndropTable, NEW)
 
 
 class Member:
@@ -54,9 +61,6 @@ class Member:
         self.upgrading.admit(command)
         self.submitted.append(command)
         return Mock()  # A future.
-
-    def has_all_tables(self, ledger: str) -> bool:
-        return ledger == "full"
 
     def restart(self) -> None:
         self.upgrading = Upgrading(self, self, self.submit)
@@ -128,14 +132,14 @@ def test_members_are_told_once_per_connection() -> None:
 def test_older_nodes_that_join_later_are_excluded_before_the_first_newer_command() -> None:
     member, excluding = Member(NEW, OLD), RequireVersion(NEW)
     member.upgrading.admit(WRITE)
-    assert member.submitted == []
+    assert member.submitted == [RequireVersion(OLD)]
     member.connect(NEW, NEW)
     for _ in range(2):
         assert member.accepts_newer()
-        assert member.submitted == [excluding]
+        assert member.submitted == [RequireVersion(OLD), excluding]
     member.upgrading.leadership(True)  # What an earlier leader submitted may be lost.
     assert member.accepts_newer()
-    assert len(member.submitted) == 2
+    assert len(member.submitted) == 3
 
 
 def test_a_version_that_the_log_requires_is_spoken_by_all() -> None:
@@ -153,19 +157,18 @@ def test_a_cluster_of_one_needs_nobody() -> None:
 def test_the_refusal_names_the_nodes_to_upgrade() -> None:
     member = Member(OLD, DOWN)
     with pytest.raises(
-        UpgradeIncomplete, match=r"n1 has version 3 and n2 is not connected.*Upgrade all nodes first"
+        UpgradeIncomplete, match=rf"n1 has version {OLD} and n2 is not connected.*Upgrade all nodes first"
     ):
         member.upgrading.admit(NEWER)
 
 
-def test_no_table_beyond_the_limit_while_old_nodes_would_create_it() -> None:
-    member = Member(NEW, OLD)
-    member.upgrading.admit(CreateTable("books", "cars", b"", 0, "ann", b""))
-    beyond = CreateTable("full", "cars", b"", 0, "ann", b"")
-    with pytest.raises(UpgradeIncomplete):
-        member.upgrading.admit(beyond)
-    member.connect(NEW, NEW)
-    member.upgrading.admit(beyond)  # All nodes refuse it alike.
+@pytest.mark.parametrize("stored", [0, OLD - 2])
+def test_the_minimum_is_required_ahead_of_the_first_command_while_a_member_is_down(stored: int) -> None:
+    member = Member(NEW, DOWN)
+    member.members_version = member.required_version = stored
+    member.restart()
+    member.submit(WRITE)
+    assert member.submitted == [RequireVersion(OLD), WRITE]
 
 
 @pytest.mark.parametrize(("link", "named"), [(NEW - 1, f"has version {NEW - 1}"), (DOWN, "is not connected")])
@@ -193,6 +196,7 @@ def test_a_cluster_that_is_idle_after_its_upgrade_has_no_alarm(takes_s: float) -
 def test_a_leader_that_writes_without_requiring_the_version_is_an_alarm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(upgrading, "PROTOCOL_VERSION_MAX", PROTOCOL_VERSION_MAX)
     monkeypatch.setattr(upgrading, "UPGRADE_S_MAX", 0.0)
     node = None
     try:
@@ -211,7 +215,10 @@ def test_a_leader_that_writes_without_requiring_the_version_is_an_alarm(
             node.stop()
 
 
-def test_a_node_checks_the_versions_when_a_link_changes(tmp_path: Path) -> None:
+def test_a_node_checks_the_versions_when_a_link_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(upgrading, "PROTOCOL_VERSION_MAX", PROTOCOL_VERSION_MAX)
     with ServedNode(tmp_path) as node:
         services = node.node.services
         for changed in (services.replica.link_up, services.replica.link_down):

@@ -34,7 +34,7 @@ from storage.limits import (
 )
 from storage.outcomes import LedgerChanged, Outcome, Refused
 from storage.store import Store
-from storage.versions.legacy import OWN_STATEMENT_VERSION, STRICT_VERSION
+from storage.versions.command_versions import OWN_STATEMENT_VERSION, STRICT_VERSION
 from tests.storage.apply.signing import rule, set_rules, signers
 from tests.storage.driver import LEDGER, Driver, committed, refused
 

@@ -36,8 +36,7 @@ from storage.commands import (
 )
 from storage.journal.blocks import decode_leaf
 from storage.outcomes import LedgerChanged, Outcome
-from storage.versions.command_versions import LATEST_VERSION, least_version
-from storage.versions.legacy import STRICT_VERSION
+from storage.versions.command_versions import LATEST_VERSION, STRICT_VERSION
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
@@ -184,7 +183,6 @@ def test_lines_keep_their_signatures_after_a_delete_that_is_left_out(guarded: Dr
     put = guarded.put("cars", "b", {"n": 2})
     signed = signed_operation(guarded, put, [ALICE, BOB], 0)
     load = _signed_load(guarded, (guarded.delete("cars", "none"), None), (put, signed))
-    assert least_version(load) == STRICT_VERSION
     outcome = committed(guarded.one(load))
     assert [each.index for each in outcome.missing] == [0]
     (leaf,) = guarded.store.journal(LEDGER).block(outcome.seq).leaves

@@ -1,6 +1,6 @@
 """Nodes of an earlier version apply the commands that they know as this version does.
 
-A cluster that is upgraded has both. Their journals would otherwise differ for good.
+An upgraded node applies the rest of an old log. Its journals would otherwise differ for good.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from chaos.simulation.workload import Workload
 from node.stamps import Stamps
 from storage.commands import Command, Load, StreamPart, Transact, encode_group
 from storage.store import Store
-from storage.versions.command_versions import least_version
-from tests.releases import ROLLING, python, tree_of
+from tests.releases import RELEASES, python, tree_of
 from tests.storage.apply.test_restarts import seals
+from tests.storage.first_versions import first_version
 
 ENTRIES = 3_000
 
@@ -38,7 +38,7 @@ for index, line in enumerate(sys.stdin, 1):
 @pytest.mark.system
 @pytest.mark.parametrize(
     "release",
-    [ROLLING[0], *(pytest.param(each, marks=pytest.mark.extended) for each in ROLLING[1:-1]), ROLLING[-1]],
+    [RELEASES[1], *(pytest.param(each, marks=pytest.mark.extended) for each in RELEASES[2:-1]), RELEASES[-1]],
 )
 def test_a_release_applies_its_commands_in_the_same_way(release: str, tmp_path: Path) -> None:
     earlier = tree_of(release)
@@ -52,7 +52,7 @@ def test_a_release_applies_its_commands_in_the_same_way(release: str, tmp_path: 
         commands = [_perhaps_loaded(each, rng) for each in workload.request()(stamps)]
         if len(entries) % 5 == 0:
             commands += seals(store.machine, stamps)
-        known = [each for each in commands if least_version(each) <= version]
+        known = [each for each in commands if first_version(each) <= version]
         payload = encode_group(known, now)
         workload.learn(store.machine.apply(len(entries) + 1, payload))
         entries.append(payload.hex())

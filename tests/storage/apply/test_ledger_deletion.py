@@ -10,7 +10,7 @@ from storage.check import fsck
 from storage.commands import CorrectTime, CreateProvableIndex, RequireVersion
 from storage.errors import InvariantBroken, RulesViolated
 from storage.outcomes import LedgerChanged
-from storage.versions.legacy import LAST_WRITE_VERSION
+from storage.versions.command_versions import COUNTERS_VERSION
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.snapshot.test_protected import drop_ledger, erase, install, keep, leader_of
 
@@ -59,15 +59,15 @@ def store_written_at(driver, at_us):
 def test_erasures_and_the_roots_that_they_change_do_not_postpone_it(driver, then):
     expire(driver)
     then(driver)
-    driver.one(RequireVersion(LAST_WRITE_VERSION - 1))
+    driver.one(RequireVersion(COUNTERS_VERSION - 1))
     assert "latest block" in refused(drop_ledger(driver)).detail
-    driver.one(RequireVersion(LAST_WRITE_VERSION))
+    driver.one(RequireVersion(COUNTERS_VERSION))
     assert isinstance(drop_ledger(driver), LedgerChanged)
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
 def test_a_write_postpones_it(driver, is_upgraded):
-    driver.one(RequireVersion(LAST_WRITE_VERSION))
+    driver.one(RequireVersion(COUNTERS_VERSION))
     expire(driver)
     committed(driver.one(driver.transact(driver.put("cars", "b", {"n": 2}))))
     driver.now += 29 * DAY_US
@@ -80,7 +80,7 @@ def test_a_write_postpones_it(driver, is_upgraded):
 
 
 def test_a_write_after_a_correction_does_not_bring_it_forward(driver):
-    driver.one(RequireVersion(LAST_WRITE_VERSION))
+    driver.one(RequireVersion(COUNTERS_VERSION))
     now, driver.now = driver.now, 0
     committed(driver.one(CorrectTime(LEDGER, driver.random_bytes(16), "tester", "it is 1970")))
     committed(driver.one(driver.transact(driver.put("cars", "b", {"n": 2}))))
@@ -97,7 +97,7 @@ def test_a_snapshot_may_lack_the_ledger_once_all_nodes_are_upgraded(driver, tmp_
     expire(driver)
     leader = leader_of(driver, tmp_path)
     driver.store.machine.check_time = check_time
-    leader.one(RequireVersion(LAST_WRITE_VERSION - (not is_upgraded)))
+    leader.one(RequireVersion(COUNTERS_VERSION - (not is_upgraded)))
     leader.now += 0 if is_upgraded else 31 * DAY_US
     assert isinstance(drop_ledger(leader), LedgerChanged)
     if is_upgraded:

@@ -2,7 +2,7 @@
 
 from stele.rules.erasure import DAY_US
 from storage.commands import DropLedger, MoveLedger, RequireVersion, SetLedger, SetRetention, SignedRelease
-from storage.versions.legacy import WHOLE_RECORD_VERSION
+from storage.versions.command_versions import WHOLE_RECORD_VERSION
 from tests.storage.apply.test_retention import erase, hold, stamped
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.snapshot.test_erasure_snapshot import install

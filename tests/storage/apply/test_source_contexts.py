@@ -7,7 +7,7 @@ from stele.rules.contexts import SOURCE_POSITION, SOURCE_TABLE
 from stele.rules.erasure import DAY_US
 from stele.rules.system import CONTEXTS_TABLE
 from storage.commands import CreateSystemTable, Erase, Expiry, RequireVersion, SetRetention
-from storage.versions.legacy import SOURCE_CONTEXT_VERSION
+from storage.versions.command_versions import COUNTERS_VERSION
 from tests.storage.driver import LEDGER, Driver, committed
 
 
@@ -38,19 +38,19 @@ def is_context_erased(driver, table, key, expiry=None):
 @pytest.mark.parametrize("expiry", [None, Expiry(1, 0)])
 @pytest.mark.parametrize("is_upgraded", [False, True])
 def test_an_erasure_or_expiry_ends_the_context(driver, is_upgraded, expiry):
-    driver.one(RequireVersion(SOURCE_CONTEXT_VERSION - (not is_upgraded)))
+    driver.one(RequireVersion(COUNTERS_VERSION - (not is_upgraded)))
     retain(driver, "cars", 0, 1)
     assert is_context_erased(driver, SOURCE_TABLE, SOURCE_POSITION, expiry) == is_upgraded
 
 
 @pytest.mark.parametrize(("table", "key"), [("cars", SOURCE_POSITION), (SOURCE_TABLE, "other")])
 def test_other_documents_keep_it(driver, table, key):
-    driver.one(RequireVersion(SOURCE_CONTEXT_VERSION))
+    driver.one(RequireVersion(COUNTERS_VERSION))
     assert not is_context_erased(driver, table, key)
 
 
 def test_a_retention_of_the_position_keeps_it(driver):
     """Released verifiers refuse a journal that erases such a context."""
-    driver.one(RequireVersion(SOURCE_CONTEXT_VERSION))
+    driver.one(RequireVersion(COUNTERS_VERSION))
     retain(driver, SOURCE_TABLE, 10, None)
     assert not is_context_erased(driver, SOURCE_TABLE, SOURCE_POSITION)

@@ -10,7 +10,7 @@ from stele.rules.erasure import DAY_US
 from storage import keys
 from storage.check import fsck
 from storage.commands import RequestApprovalOnce, RequireVersion
-from storage.versions.legacy import UNIQUE_ID_VERSION
+from storage.versions.command_versions import UNIQUE_ID_VERSION
 from tests.storage.apply.signing import rule, set_rules, signers
 from tests.storage.driver import LEDGER, Driver, committed, refused
 

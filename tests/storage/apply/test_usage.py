@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from storage.check import fsck
 from storage.commands import Erase, RequireVersion, SetLedger
 from storage.rows import TableUse
-from storage.versions.legacy import SHARED_RULES_VERSION
+from storage.versions.command_versions import SHARED_RULES_VERSION
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
 KEYS = st.sampled_from(("a", "b", "c"))

@@ -40,7 +40,7 @@ from storage.errors import InvariantBroken, RulesViolated
 from storage.index.definition import Progress, encode_progress
 from storage.ledger_state import LedgerState, TableState
 from storage.store import Store
-from storage.versions.legacy import STRICT_VERSION
+from storage.versions.command_versions import STRICT_VERSION
 from tests.storage.apply.signing import signed_operation, write
 from tests.storage.driver import LEDGER, Driver, committed, forge_entry
 from tests.storage.index.replica import LEDGER as IMPORTED

@@ -46,8 +46,7 @@ from storage.errors import InvariantBroken
 from storage.journal.checkpoints import Contradiction, Cosignature
 from storage.outcomes import Committed, LedgerChanged
 from storage.store import Store
-from storage.versions.command_versions import LATEST_VERSION
-from storage.versions.legacy import STRICT_VERSION
+from storage.versions.command_versions import LATEST_VERSION, STRICT_VERSION
 from tests.storage.apply.signing import rule, set_rules, signed_operation, signers, write
 from tests.storage.driver import LEDGER, Driver, committed, forge_entry, refused
 from tests.storage.index.replica import LEDGER as IMPORTED

@@ -36,8 +36,8 @@ from storage.commands import (
 )
 from storage.errors import RulesViolated
 from storage.ledger_state import LedgerState
-from storage.versions.command_versions import LATEST_VERSION
-from storage.versions.legacy import MARKED_REQUEST_VERSION, legacy_at
+from storage.versions.command_versions import LATEST_VERSION, MARKED_REQUEST_VERSION
+from storage.versions.legacy import legacy_at
 from tests.storage.apply.signing import rule, set_rules
 from tests.storage.driver import LEDGER, Driver, committed, refused
 from tests.storage.snapshot import refused_for
