@@ -13,7 +13,7 @@ from node.upkeep.erasing_pause import PAUSE_FILE
 from stele.client import BlockingClient
 from tests.advice.following import advised, succeeds, written
 from tests.node.served import ServedNode
-from tests.releases import V0_7, python, tree_of
+from tests.releases import PREVIOUS, python, tree_of
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -50,7 +50,7 @@ def test_a_copy_with_hard_links_is_moved_to_another_file_system(site, tmp_path, 
     seq, alarm = block(site, copy)
     assert "erasure-blocked" in site.stele("cluster", "check", "-o", "json").out
     script = f"from stele.client import BlockingClient as C; print(*C({site.node.url!r}).alarms())"
-    assert alarm.strip() in python(tree_of(V0_7), "-c", script)
+    assert alarm.strip() in python(tree_of(PREVIOUS), "-c", script)
     (table,) = advised(r"(/\S+) has a hard link", alarm)
     links = subprocess.check_output(["find", tmp_path, "-xdev", "-samefile", table], text=True).split()
     assert {Path(each).parent for each in links} == {data / "store", copy}

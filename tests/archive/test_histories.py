@@ -3,7 +3,6 @@
 import json
 import os
 import shutil
-import subprocess
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from unittest.mock import Mock, patch
@@ -21,9 +20,7 @@ from stele.cli.backups import commands as backups
 from stele.format.times import datetime_of, format_time
 from tests.advice.following import advised
 from tests.archive.archiving import now, segments_in, steled, succeeds
-from tests.forks import environment_of
 from tests.node.served import ServedNode
-from tests.releases import V0_6, python_command, tree_of
 
 pytestmark = pytest.mark.system
 
@@ -209,24 +206,6 @@ def test_backups_beside_the_archive_are_pruned_by_age_or_abandoned(site):
     succeeds(site.stele("backup", "prune", site.place, "--keep-days", 9, "--abandon", recent[1]))
     assert (listed(), site.restore("--until", now()).code) == ([], 2)
     assert "steled restore" in site.stele("backup", "restore", site.place, site.folder / "data2").err
-
-
-def test_release_0_6_neither_deletes_nor_restores_a_part_of_the_archive(site):
-    def old(*arguments):
-        command = python_command(tree := tree_of(V0_6), "-m", "stele.cli", "backup", *arguments)
-        environment = environment_of(tree) | {"STELE_ENDPOINTS": site.node.url}
-        return subprocess.run(command, env=environment, capture_output=True, check=False).returncode
-
-    archive(site, "a")
-    archive(site, "b", whole=True)
-    files = files_in(site.place)
-    for place in (site.place, site.place / "archive/bases"):
-        assert old("restore", place, site.folder / "old") != 0
-        assert old("prune", place, "--keep", 1, "--delete-unreadable") != 0
-    for _ in range(2):
-        assert old("create", site.place) == 0
-    assert old("prune", site.place, "--keep", 1, "--delete-unreadable") == 0
-    assert files_in(site.place) == files
 
 
 @pytest.mark.parametrize(("end_us", "ends"), [(15, ["new"]), (25, ["old", "new"])])

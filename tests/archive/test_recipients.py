@@ -211,19 +211,6 @@ def test_a_chain_without_its_record_is_not_continued(site, keys, fate):
     assert_only(site, keys[0], ["a"])
 
 
-def test_release_0_7_restores_an_archive_whose_recipients_have_changed(site, keys):
-    site.follow(**keys[0].options).stop()
-    follower = site.follow(**keys[1].options)
-    write(site, "a", follower)
-    follower.stop()
-    node = site.new_node()
-    arguments = [site.place, *node.options, "--reason", "a fire", "--policy", site.policy]
-    command = python_command(tree_of("c50c2554"), "-m", "node.cli.main", "restore", *map(str, arguments))
-    done = subprocess.run([*command, "--identity", keys[1].file], capture_output=True, text=True, check=False)
-    node.code, node.text = done.returncode, done.stderr
-    assert node.documents() == ["a"]
-
-
 def mix(site, new, other, *, is_covered):
     """Archive as 0.7.0 did: the base is for `new`, and the second archiver has the options `other`.
 

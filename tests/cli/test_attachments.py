@@ -8,7 +8,7 @@ import pytest
 from stele.cli.process.exits import Exit
 from storage.check import fsck
 from tests.node.served import ServedNode
-from tests.releases import ROLLING, python, tree_of
+from tests.releases import PREVIOUS, python, tree_of
 
 pytestmark = pytest.mark.system
 
@@ -103,5 +103,4 @@ def test_a_ledger_with_files_is_verified_audited_backed_up_and_moved(stele, ledg
     for store in (tmp_path / "restored", other.config.data_dir):
         assert fsck.check(store).findings == []
     for what in (("--file", export), (receipt,)):
-        for release in ROLLING:
-            assert "verified" in python(tree_of(release), "-m", "stele.cli", "verify", *what, *trust)
+        assert "verified" in python(tree_of(PREVIOUS), "-m", "stele.cli", "verify", *what, *trust)

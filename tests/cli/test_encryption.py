@@ -22,8 +22,6 @@ from stele.client.admin.database_copy import DatabaseCopy
 from stele.journal import exporting
 from tests.cli.conftest import start
 from tests.cli.test_imports import other
-from tests.forks import environment_of, stele_command
-from tests.releases import V0_2, tree_of
 from tests.required import lacking
 
 __all__ = ["other"]
@@ -210,23 +208,6 @@ def test_a_damaged_node_is_noticed_by_the_hash_of_the_plaintext(stele, place, ke
     monkeypatch.setattr(DatabaseCopy, "read", damaged)
     assert stele("backup", "create", place, "--recipient", keys[1].public).code == 6
     assert stored(place) == before
-
-
-def test_a_release_without_encryption_reads_plain_backups_and_spares_encrypted_ones(
-    stele, place, keys, tmp_path
-):
-    def previous(*arguments):
-        command = [*stele_command(tree_of(V0_2)), "backup", *map(str, arguments)]
-        environment = environment_of(tree_of(V0_2))
-        return subprocess.run(command, env=environment, capture_output=True, check=False).returncode
-
-    plain = back_up(stele, place)
-    back_up(stele, place, keys[0])
-    assert previous("restore", place, tmp_path / "older") != 0
-    assert previous("restore", place, tmp_path / "plain", "--backup", plain["id"]) == 0
-    subprocess.run(["touch", "-d", "2020-01-01", *stored(place)], check=True)
-    assert previous("prune", place, "--keep", 1, "--delete-unreadable") == 0
-    assert stele("backup", "restore", place, tmp_path / "new", "--identity", keys[0].file).code == 0
 
 
 @pytest.mark.parametrize("name", ["export.age", "export.gz.age", "export.gz"])

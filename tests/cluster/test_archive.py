@@ -27,7 +27,7 @@ from tests.commands import stele
 from tests.minio import minio_server
 from tests.node.qldb.journals import use_account
 from tests.node.served import ServedNode
-from tests.releases import V0_6, tree_of
+from tests.releases import PREVIOUS, tree_of
 from tests.waiting import eventually
 
 LOST_S_MAX = 5.0
@@ -234,7 +234,7 @@ def test_a_leader_that_is_cut_off_does_not_vouch_for_the_present(members):
 @pytest.mark.extended
 def test_an_upgrade_a_new_member_and_its_snapshot_lie_between_base_and_end(tmp_path):
     members, place = Members(tmp_path, log_retained_mib=1), tmp_path / "place"
-    members.trees = dict.fromkeys(("n1", "n2"), tree_of(V0_6))
+    members.trees = dict.fromkeys(("n1", "n2"), tree_of(PREVIOUS))
 
     def lead(node_id):
         eventually(lambda: members.stele("cluster", "transfer", node_id).code == 0, f"{node_id} leads")
@@ -251,7 +251,7 @@ def test_an_upgrade_a_new_member_and_its_snapshot_lie_between_base_and_end(tmp_p
         lead("n0")
         with following(members, place) as archiver:
             lead("n1")
-            put("while 0.6.0 leads")
+            put("while the release leads")
             for each in ("n1", "n2"):
                 members.stop(each)
                 del members.trees[each]
@@ -282,5 +282,5 @@ def test_an_upgrade_a_new_member_and_its_snapshot_lie_between_base_and_end(tmp_p
     (base,) = succeeds(stele("backup", "list", place, "--archive", "-o", "json")).json
     assert base["node"] in ("n1", "n2")
     restored = NewNode(tmp_path).restore(place, "--policy", tmp_path / "policy")
-    assert restored.documents() == ["last", "while 0.6.0 leads"]
+    assert restored.documents() == ["last", "while the release leads"]
     assert "without n0, n2, n3" in restored.text

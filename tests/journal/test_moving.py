@@ -34,7 +34,7 @@ from storage.check import fsck
 from tests.commands import stele
 from tests.node.guarded import Guarded
 from tests.node.served import ServedNode
-from tests.releases import python, tree_of
+from tests.releases import PREVIOUS, python, tree_of
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -406,7 +406,7 @@ def test_the_released_client_verifies_both_journals(pair, monkeypatch, tmp_path)
     program = "import sys; from stele.cli.main import run; sys.exit(run(sys.argv[1:]))"
     for node in pair.nodes:
         options = "--endpoints", node.url, "--verifier-key", key_of(node)
-        assert pair.name in python(tree_of("25dc6615"), "-c", program, "verify", pair.name, *options)
+        assert pair.name in python(tree_of(PREVIOUS), "-c", program, "verify", pair.name, *options)
 
 
 def test_a_protected_ledger_moves_to_an_open_target_only_if_asked(nodes, tmp_path, monkeypatch):

@@ -45,14 +45,14 @@ class Service:
 
     @contextmanager
     def running(self, tree):
-        self._start(tree)
+        self.start(tree)
         try:
             yield self
         finally:
             self._process.kill()
             self._process.wait()
 
-    def _start(self, tree):
+    def start(self, tree):
         command = [sys.executable, "-Pm", "stele.cli", *self._arguments]
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(command, stdout=log, stderr=log, env=environment_of(tree))
@@ -60,11 +60,14 @@ class Service:
     def check(self):
         assert self._process.poll() is None, self.log.read_text()
 
-    def restart(self, tree):
+    def stop(self):
         self.check()
         self._process.terminate()
         self._process.wait(HANG_S)
-        self._start(tree)
+
+    def restart(self, tree):
+        self.stop()
+        self.start(tree)
 
 
 class Application:

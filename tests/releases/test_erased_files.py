@@ -11,25 +11,11 @@ from stele.cli.options.connection import Session
 from stele.client import BlockingClient, Gone, TrustPolicy
 from stele.format.attachment import CHUNK_SIZE_BYTES
 from tests.background_work import until_erased
-from tests.releases import python, tree_of
 from tests.releases.test_upgrade import cluster_of
 
 pytestmark = pytest.mark.system
 
 RELEASE = "4deb6e8f"
-DOWNLOADS = """
-import io, sys
-from stele.client import BlockingClient, NotFound, TrustPolicy
-from stele.journal import verify_journal
-with BlockingClient(sys.argv[1], trust=TrustPolicy.on_first_use()) as client:
-    for name in ("files", "moved"):
-        verify_journal(client.ledger(name))
-    for file in sys.argv[2:]:
-        try:
-            print(client.ledger("files").download("t", "late", file, io.BytesIO()).version)
-        except NotFound:
-            print("none")
-"""
 
 
 def erase_correction(ledger, key):
@@ -73,7 +59,8 @@ def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_
                 each.create_table("t")
             for key in ("early", "late"):
                 files.attach("t", key, b"0", name="b", data={})
-                draft, _ = (files.attach("t", key, each, name="a") for each in (b"1", b"2"))
+                for each in (b"1", b"2"):
+                    files.attach("t", key, each, name="a")
                 files.put("t", key, {})
             assert files.download("t", "late", "a", io.BytesIO()).version == 2
             erase_correction(files, "early")
@@ -89,9 +76,9 @@ def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_
 
             for node_id in members.http:
                 members.stop(node_id)
-                del members.trees[node_id]
-                members.start(node_id)
-                members.until_whole()
+            members.trees.clear()
+            members.start()
+            members.until_whole()
             until_erased(moved, seq)
             assert (files_with(tmp_path, gone), bool(files_with(tmp_path, kept))) == ([], True)
             assert moved.info().departure.size == size
@@ -103,5 +90,3 @@ def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_
                 with pytest.raises(Gone):
                     files.download("t", key, "a", io.BytesIO())
         check_uncertain_files(members.url(members.settled()), capsys)
-        found = python(tree_of(RELEASE), "-c", DOWNLOADS, members.url(members.settled()), "a", "b", draft.id)
-        assert found.split() == ["none", "0", "1"]

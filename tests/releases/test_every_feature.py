@@ -1,8 +1,9 @@
-"""A release's cluster that uses its features is upgraded under writes. programs/features.py is its client.
+"""A release's cluster that uses its features is upgraded. programs/features.py is its client.
 
-A cluster of 0.4.0 also goes back, and is upgraded again. As a release, None stands for this checkout.
+A cluster of the last release is upgraded under writes, goes back, and is upgraded again. Earlier clusters and
+their clients stop, upgrade and start. As a release, None stands for this checkout.
 
-The test checks the rules and the answers about the past after each node. Its HSM is SoftHSM, and Kafka, S3
+The test checks the rules and the answers about the past after each step. Its HSM is SoftHSM, and Kafka, S3
 and Kinesis are mocks.
 """
 
@@ -40,7 +41,20 @@ from tests.node.qldb.journals import SETTINGS, use_account
 from tests.node.trust.test_timestamping import Authority
 from tests.ports import free_port
 from tests.qldb.export.synthetic import write_sample
-from tests.releases import V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8, outside, python, services, tree_of
+from tests.releases import (
+    PREVIOUS,
+    V0_2,
+    V0_3,
+    V0_4,
+    V0_5,
+    V0_6,
+    V0_7,
+    V0_8,
+    outside,
+    python,
+    services,
+    tree_of,
+)
 from tests.releases.record import PROGRAMS
 from tests.releases.services import MIRROR, PAYMENTS
 from tests.releases.writing import stored_writes, writing
@@ -268,8 +282,6 @@ def move_under_writes(members, release):
     with writing(tree_of(members.release), Path("policy"), map(members.url, members.voters)) as writer:
         for node_id in members.http:
             members.stop(node_id)
-            if release not in (None, V0_7, V0_8):
-                commands.steled("downgrade", members.root / node_id)
             if release is not None:
                 run(release, "node.cli.main", f"fsck {members.root / node_id}")
             members.trees[node_id] = release and tree_of(release)
@@ -280,6 +292,35 @@ def move_under_writes(members, release):
             yield
     with connect() as client:
         assert stored_writes(client.ledger("books")) == earlier + writer.acknowledged()
+
+
+def stop_upgrade_start(members, running=()):
+    """Upgrade all nodes and the `running` services at once, between writes of the old and the new client."""
+    urls = [*map(members.url, members.voters)]
+    with writing(tree_of(members.release), Path("policy"), urls) as writer:
+        writer.write_more()
+    with connect() as client:
+        earlier = stored_writes(client.ledger("books"))
+    assert earlier[-len(writer.acknowledged()) :] == writer.acknowledged()
+    for service in running:
+        service.stop()
+    for node_id in members.http:
+        members.stop(node_id)
+    members.trees.clear()
+    members.start()
+    for service in running:
+        service.start(None)
+    with writing(None, Path("policy"), urls) as writer:
+        for node_id in members.voters:
+            lead(node_id)
+            writer.write_more()
+    with connect() as client:
+        assert stored_writes(client.ledger("books")) == earlier + writer.acknowledged()
+
+
+def client_after_upgrade(release):
+    """The oldest client that a cluster of this release may have after its upgrade."""
+    return release if release == PREVIOUS else None
 
 
 def connect():
@@ -379,8 +420,10 @@ def features_in_use(members, aws, destinations):
     for each in begun:
         next(each)
 
+    client = client_after_upgrade(release)
+
     def check_answers():
-        assert json.loads(features(release, "answers")) == before
+        assert json.loads(features(client, "answers")) == before
 
     yield check_answers
     reads = Path("n2.reads").stat().st_size
@@ -390,10 +433,11 @@ def features_in_use(members, aws, destinations):
     assert session.run("SELECT * FROM _ql_committed_Person") == people
     session.run("UPDATE Person SET height = 1.66")
 
-    features(release, "finish")
+    features(client, "finish")
     for each in begun:
         next(each, None)
-    features(release, "verify")
+    if client is not None:
+        features(client, "verify")
     features(None, "verify")
     use_features_of_0_3()
     revert_and_encrypt()
@@ -404,10 +448,10 @@ def features_in_use(members, aws, destinations):
 
 
 @pytest.mark.parametrize("release", [V0_2])
-def test_every_feature_survives_an_upgrade_under_writes(members, aws, destinations):
+def test_every_feature_survives_an_upgrade(members, aws, destinations):
     with features_in_use(members, aws, destinations) as check_answers:
-        for _ in move_under_writes(members, None):
-            check_answers()
+        stop_upgrade_start(members)
+        check_answers()
 
 
 def write_files(release):
@@ -446,7 +490,8 @@ def use_features_of_0_4(payer):
 def services_in_use(members, aws, destinations):
     """Add the features of 0.3.0 to those of 0.2.0.
 
-    Yields a function that moves the nodes and services to a release, and the gateway's application.
+    Yields a function that moves the nodes and services to a release, and the gateway's application. The
+    function also takes other services that must stop with all nodes.
     """
     release = members.release
     members.add_standby()
@@ -475,7 +520,12 @@ def services_in_use(members, aws, destinations):
         check_services(release)
         file_checks = write_files(release)
 
-        def move(target):
+        def move(target, *others):
+            if release != PREVIOUS:
+                stop_upgrade_start(members, (source, gateway, *others))
+                check_services(None)
+                check_answers()
+                return
             for _ in move_under_writes(members, target):
                 check_services(release)
                 check_answers()
@@ -505,11 +555,11 @@ def services_in_use(members, aws, destinations):
         eventually(standby_has_the_journals, "the standby has the same journals")
         assert client.cluster(consistency="strong").member(STANDBY).role == "standby"
         for ledger in (MIRROR, PAYMENTS):
-            run(release, "stele.cli", f"verify {ledger} --policy policy")
+            run(client_after_upgrade(release), "stele.cli", f"verify {ledger} --policy policy")
 
 
 @pytest.mark.parametrize("release", [V0_3])
-def test_a_source_a_gateway_and_a_standby_are_upgraded_under_writes(members, aws, destinations):
+def test_a_source_a_gateway_and_a_standby_are_upgraded(members, aws, destinations):
     with services_in_use(members, aws, destinations) as (move, _):
         move(None)
 
@@ -559,17 +609,17 @@ def add_schema_file(number):
 
 
 def check_receipt_of_changes(release):
-    """The offline verifiers of each version accept a receipt of this release."""
+    """The offline verifiers of the last release and of this checkout accept a receipt of this release."""
     changes = "SELECT key, operation FROM changes() WHERE table_name = 'moves'"
     options = "changes.receipt --policy policy"
     run(release, "stele.cli", f'receipt query {PAYMENTS} "{changes}" --cosigned -o {options}')
-    for tree in (*map(tree_of, (V0_4, V0_5, V0_6, V0_7, V0_8)), None):
+    for tree in (tree_of(PREVIOUS), None):
         python(tree, "-c", "from stele.cli.offline.main import console; console()", *options.split())
 
 
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("release", [V0_4, V0_5, V0_6, V0_7, V0_8])
-def test_every_feature_moves_forward_back_and_forward_under_writes(release, members, aws, destinations):
+def test_every_feature_and_service_is_upgraded(release, members, aws, destinations):
     with services_in_use(members, aws, destinations) as (move, payer), connect() as client:
         load_seats(payer)
         fills = 0
@@ -577,8 +627,8 @@ def test_every_feature_moves_forward_back_and_forward_under_writes(release, memb
         run(release, "stele.cli", f"period rotate {ARCHIVE} --policy policy")
         with services.receiver(tree_of(release), LOGS) as (receiver, shipper):
             shipper.ship_more()
-            for target in (None, release, None):
-                move(target)
+            for target in (None, release, None) if release == PREVIOUS else (None,):
+                move(target, receiver)
                 run(target, "stele.cli", f"period rotate {LOGS} --policy policy")
                 shipper.ship_more()
                 receiver.restart(target and tree_of(target))
@@ -592,6 +642,6 @@ def test_every_feature_moves_forward_back_and_forward_under_writes(release, memb
         periods = [each.name for each in client.ledgers() if re.match(rf"{LOGS}-\d", each.name)]
         assert len(periods) > 1
         shipper.check_records(map(client.ledger, periods))
-        for verifier in (release, None):
+        for verifier in (PREVIOUS, None):
             for series in (LOGS, ARCHIVE):
                 run(verifier, "stele.cli", f"period verify {series} --policy policy")

@@ -1,4 +1,4 @@
-"""A cluster moves from a release to this code, back and forward again, under writes.
+"""A cluster moves from the last release to this code, back and forward again, under writes.
 
 A tree is the folder with a release's code, or None for this checkout.
 
@@ -18,7 +18,7 @@ from stele.client import BlockingClient
 from storage.check import fsck
 from tests import commands
 from tests.cluster.members import LEDGER, NODE_MODULE, Members
-from tests.releases import V0_5, V0_6, V0_7, V0_8, python, tree_of
+from tests.releases import PREVIOUS, python, tree_of
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
 
@@ -65,31 +65,16 @@ def lead(members, node_id):
     eventually(leads, f"{node_id} leads")
 
 
-def has_older_format(tree):
-    return tree not in (None, tree_of(V0_7), tree_of(V0_8))
-
-
-def prepare_return(data_dir, tree):
-    if has_older_format(tree):
-        commands.steled("downgrade", data_dir)
-    steled(tree, "fsck", data_dir)
-
-
 def start(members, node_id, tree):
     """Start a stopped node with the code in `tree`."""
     if tree is not None:
-        prepare_return(members.root / node_id, tree)
+        steled(tree, "fsck", members.root / node_id)
     members.trees[node_id] = tree
     members.start(node_id)
 
 
 def catch_up_by_snapshot(members, node_id, tree):
-    """Follow the manual for a stopped node that needs a snapshot, and is to run the code in `tree`."""
-    if has_older_format(tree):
-        start(members, node_id, tree)
-        eventually(lambda: members.ended(node_id) is not None, "the old node refuses the snapshot")
-        assert "upgrade this node" in members.log(node_id)
-        tree = None
+    """Start a stopped node that needs a snapshot with the code in `tree`, and stop it again."""
     installed = members.log(node_id).count(INSTALLING)
     start(members, node_id, tree)
     members.until_whole()
@@ -134,7 +119,7 @@ def check_restore(backup, tree, writer, policy):
     steled(None, "check-backup", backup.place, "--policy", policy)
     stele(None, "backup", "restore", backup.place, folder / "n3")
     if tree is not None:
-        prepare_return(folder / "n3", tree)
+        steled(tree, "fsck", folder / "n3")
     steled(tree, "recover", "--config", folder / "n3.toml", "--reason", "a fire")
     with restored.running(), BlockingClient(restored.url(restored.settled())) as client:
         ledger = client.ledger(LEDGER)
@@ -146,12 +131,9 @@ def check_restore(backup, tree, writer, policy):
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize(
-    "release", [V0_8, *(pytest.param(each, marks=pytest.mark.extended) for each in (V0_7, V0_6, V0_5))]
-)
-def test_a_cluster_moves_forward_back_and_forward_under_writes(release, tmp_path, monkeypatch):
+def test_a_cluster_moves_forward_back_and_forward_under_writes(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "memory"))
-    old, new, policy = tree_of(release), None, tmp_path / "policy"
+    old, new, policy = tree_of(PREVIOUS), None, tmp_path / "policy"
     members = Members(tmp_path, log_retained_mib=1)
     members.trees = dict.fromkeys(members.http, old)
     urls = [*map(members.url, members.http)]

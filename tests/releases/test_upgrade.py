@@ -1,4 +1,4 @@
-"""The code of the releases runs beside today's."""
+"""The last release runs beside today's code. Clusters of earlier releases stop, upgrade and start."""
 
 import json
 import subprocess
@@ -10,13 +10,13 @@ from http.client import HTTPConnection
 import pytest
 
 from node.demo import sample
-from stele.client import BlockingClient, Conflict, Put, TrustPolicy
+from stele.client import BlockingClient, Put, TrustPolicy
 from storage.check import fsck
 from tests.background_work import until_built
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
 from tests.forks import environment_of
-from tests.releases import FIRST, PREVIOUS, ROLLING, V0_2, V0_3, python, tree_of
+from tests.releases import FIRST, PREVIOUS, RELEASES, V0_2, V0_3, V0_4, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
@@ -26,8 +26,6 @@ pytestmark = pytest.mark.system
 POSTINGS = {f"p{n}": {"account": f"a{n % 3}", "amount": (n - 100) / 4} for n in range(300)}
 """More than one step of a build takes."""
 PROVABLE = "CREATE PROVABLE INDEX by_account ON postings (account) SUM (amount)"
-WITHOUT_PROVABLE = "25dc6615"
-WITHOUT_SERIAL = (WITHOUT_PROVABLE, V0_2, V0_3)
 SERIAL = "CREATE TABLE tickets (id serial PRIMARY KEY, n int UNIQUE)"
 NUMBERED = "INSERT INTO tickets (n) SELECT NULL FROM generate_series(1, 40)"
 
@@ -38,7 +36,7 @@ def _own_memory(tmp_path, monkeypatch):
 
 
 def cluster_of(release, folder):
-    members = Members(folder, **({} if release in ROLLING else {"allow_erasure": True}))
+    members = Members(folder, **({"allow_erasure": True} if release == FIRST else {}))
     members.trees = dict.fromkeys(members.http, tree_of(release)) if release else {}
     return members.running()
 
@@ -63,7 +61,7 @@ def test_released_clients_verify_declared_and_restored_tables(tmp_path):
             ledger.declare_table("books", write_once=True)
             ledger.drop_table("books")
             ledger.query("UNDROP TABLE books")
-        for tree in (*map(tree_of, ROLLING), None):
+        for tree in (tree_of(PREVIOUS), None):
             stele, where = ("-m", "stele.cli"), ("--endpoints", url)
             if not policy.exists():
                 python(tree, *stele, "policy", "make", LEDGER, "-o", policy, *where)
@@ -73,7 +71,7 @@ def test_released_clients_verify_declared_and_restored_tables(tmp_path):
             )
         for statement in (SERIAL, NUMBERED, NUMBERED):
             assert in_postgres_dialect(url, statement).get("tag")
-        for tree in (*map(tree_of, ROLLING[ROLLING.index(V0_3) :]), None):
+        for tree in (tree_of(PREVIOUS), None):
             python(tree, *stele, "verify", LEDGER, "--policy", policy, *where)
 
 
@@ -91,10 +89,6 @@ def one_by_one(members):
         members.start(node_id)
         members.until_whole()
         lead(members, node_id)
-        if tree_of(WITHOUT_PROVABLE) in members.trees.values():
-            refuse_provable_index(members, node_id)
-        if any(tree.name in WITHOUT_SERIAL for tree in members.trees.values()):
-            assert in_postgres_dialect(members.url(node_id), SERIAL)["sqlstate"] == "0A000"
         yield
 
 
@@ -102,15 +96,6 @@ def lead(members, upgraded):
     if members.leader() != upgraded:
         with BlockingClient(members.url(upgraded)) as client:
             client.transfer_leadership(upgraded)
-
-
-def refuse_provable_index(members, upgraded):
-    """An upgraded leader names the reason. An old one does not know the statement."""
-    with BlockingClient(members.url(upgraded)) as client:
-        with pytest.raises(Conflict) as refused:
-            client.ledger(LEDGER).query(PROVABLE)
-        assert refused.value.problem.type.endswith("upgrade-incomplete")
-        assert client.ledger(LEDGER).indexes("postings") == []
 
 
 def prove_balance(urls, policy):
@@ -127,45 +112,83 @@ def prove_balance(urls, policy):
             assert (sorted(rows), rows.complete) == (expected, True)
 
 
-def all_at_once(members):
+def prepare(members, release, policy):
+    """Store the postings, and let the release make a policy. Returns the URLs of the nodes."""
+    members.create(members.settled())
+    urls = [members.url(each) for each in members.http]
+    with BlockingClient(urls) as loader:
+        loader.ledger(LEDGER).create_table("postings")
+        loader.ledger(LEDGER).write([Put("postings", *each) for each in POSTINGS.items()])
+    python(
+        tree_of(release), "-m", "stele.cli", "policy", "make", LEDGER, "-o", policy, "--endpoints", urls[0]
+    )
+    return urls
+
+
+def check_writes(members, urls, acknowledged, policy):
+    """The cluster has exactly the acknowledged writes. Stops it, to check the stores."""
+    with BlockingClient(urls) as reader:
+        assert stored_writes(reader.ledger(LEDGER)) == acknowledged
+    python(tree_of(PREVIOUS), "-m", "stele.cli", "verify", LEDGER, "--policy", policy, "--endpoints", urls[0])
+    members.settled()
+    assert members.export("n0") == members.export("n1") == members.export("n2")
+    members.stop_everything()
     for node_id in members.http:
-        members.kill(node_id)
-    members.trees.clear()
-    members.start()
-    yield
+        assert fsck.check(members.root / node_id).findings == []
+
+
+@pytest.mark.timeout(300)
+def test_an_upgrade_under_writes_loses_and_doubles_nothing(tmp_path):
+    policy = tmp_path / "policy"
+    with cluster_of(PREVIOUS, tmp_path) as members:
+        urls = prepare(members, PREVIOUS, policy)
+        with writing(tree_of(PREVIOUS), policy, urls) as writer:
+            for _ in one_by_one(members):
+                writer.write_more()
+            prove_balance(urls, policy)
+            writer.write_more()
+        check_writes(members, urls, writer.acknowledged(), policy)
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    ("release", "client", "upgrade"),
-    [
-        *((each, each, one_by_one) for each in (ROLLING[0], PREVIOUS)),
-        *(pytest.param(each, each, one_by_one, marks=pytest.mark.extended) for each in ROLLING[1:-1]),
-        pytest.param(FIRST, None, all_at_once, marks=pytest.mark.extended),
-    ],
+    "release",
+    [pytest.param(each, marks=() if each == V0_2 else pytest.mark.extended) for each in RELEASES[:-1]],
 )
-def test_an_upgrade_under_writes_loses_and_doubles_nothing(release, client, upgrade, tmp_path):
+def test_an_earlier_cluster_stops_upgrades_and_starts(release, tmp_path):
     policy = tmp_path / "policy"
     with cluster_of(release, tmp_path) as members:
-        members.create(members.settled())
-        urls = [members.url(each) for each in members.http]
-        with BlockingClient(urls) as loader:
-            loader.ledger(LEDGER).create_table("postings")
-            loader.ledger(LEDGER).write([Put("postings", *each) for each in POSTINGS.items()])
-        stele = "-m", "stele.cli"
-        python(tree_of(release), *stele, "policy", "make", LEDGER, "-o", policy, "--endpoints", urls[0])
-        with writing(client and tree_of(client), policy, urls) as writer:
-            for _ in upgrade(members):
-                writer.write_more()
+        urls = prepare(members, release, policy)
+        with writing(None if release == FIRST else tree_of(release), policy, urls) as writer:
+            writer.write_more()
+        earlier = writer.acknowledged()
+        for node_id in members.http:
+            members.kill(node_id)  # Unlike a clean stop, this can leave unapplied entries.
+        members.trees.clear()
+        members.start()
+        members.until_whole()
+        with writing(None, policy, urls) as writer:
             prove_balance(urls, policy)
             writer.write_more()
-        with BlockingClient(urls) as reader:
-            assert stored_writes(reader.ledger(LEDGER)) == writer.acknowledged()
-        python(tree_of(release), *stele, "verify", LEDGER, "--policy", policy, "--endpoints", urls[0])
-        members.settled()
-        assert members.export("n0") == members.export("n1") == members.export("n2")
-    for node_id in members.http:
-        assert fsck.check(tmp_path / node_id).findings == []
+        check_writes(members, urls, earlier + writer.acknowledged(), policy)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("release", [V0_3, V0_4])
+def test_a_node_that_is_upgraded_alone_says_to_upgrade_all(release, tmp_path):
+    """0.3.0 speaks an older version of the protocol, and 0.4.0 reads an older revision of messages."""
+    with cluster_of(release, tmp_path) as members:
+        members.create(members.settled())
+        members.stop("n0")
+        del members.trees["n0"]
+        members.start("n0")
+        eventually(lambda: "Stop all nodes, upgrade them" in members.log("n0"), "it refuses the others")
+        for node_id in members.http:
+            members.stop(node_id)
+        members.trees.clear()
+        members.start()
+        members.until_whole()
+        assert members.stele("document", "put", LEDGER, "cars", "k", "{}").code == 0
 
 
 @pytest.mark.extended

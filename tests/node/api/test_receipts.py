@@ -13,7 +13,7 @@ from node.api.v1.schemas import DocumentReceipt
 from stele.cli.offline.main import main as stele_verify
 from stele.client import BlockingClient
 from stele.verify.receipt import verify_receipt
-from tests.releases import V0_7, environment_of, python_command, tree_of
+from tests.releases import PREVIOUS, environment_of, python_command, tree_of
 
 BASE = "/v1/ledgers/deeds"
 CARS = f"{BASE}/tables/cars/documents"
@@ -87,8 +87,8 @@ def test_the_response_is_the_receipt_of_the_client(node, policy, tmp_path, table
 
 @pytest.mark.extended
 @pytest.mark.parametrize(("table", "key", "options"), [each[:3] for each in CLAIMS])
-def test_the_verifier_of_0_7_accepts_it(node, policy, tmp_path, table, key, options):
-    tree, arguments = tree_of(V0_7), saved(tmp_path, receipt_of(node, table, key, options), policy)
+def test_the_verifier_of_the_last_release_accepts_it(node, policy, tmp_path, table, key, options):
+    tree, arguments = tree_of(PREVIOUS), saved(tmp_path, receipt_of(node, table, key, options), policy)
     command = python_command(tree, "-m", "stele.verify", *arguments)
     subprocess.run(command, env=environment_of(tree), check=True)
 
