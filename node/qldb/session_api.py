@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import hmac
+from collections.abc import Awaitable
 from dataclasses import dataclass
 from typing import Any
 
@@ -288,7 +289,7 @@ class SessionCommands:
             check_definition(call.principal, ledger, change)
             made = self.statements.command(transaction.view, by, tx, change)
             if isinstance(made, Erase):
-                submitted = self.writer.committer.submit(made)
+                submitted: Awaitable[Outcome] = self.writer.committer.submit(made)
             else:
                 submitted = self.writer.define(made, call.principal, sender.import_id())
             outcome = await self._outcome(ledger, tx, by, submitted)
@@ -303,11 +304,12 @@ class SessionCommands:
         submitted = self.writer.submit_prepared(command, turn=transaction)
         _check(await self._outcome(ledger, found.id, by, submitted))
 
-    async def _outcome(self, ledger: str, tx: bytes, by: str, submitted: Any) -> Outcome | None:
+    async def _outcome(
+        self, ledger: str, tx: bytes, by: str, submitted: Awaitable[Outcome]
+    ) -> Outcome | None:
         """The outcome of a command, even if its answer was lost. Raises NotLeader."""
         try:
-            found: Outcome | None = await submitted
-            return found
+            return await submitted
         except CommitUnknown:
             return await self.writer.resolve_outcome(ledger, tx, by)
 
