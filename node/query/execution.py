@@ -210,7 +210,7 @@ def execute(
     def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
         found.send()
         pages = read_pages(wanted)
-        if paths and not ask.is_cosigned:  # Replicas of 0.4.0 must sign the same warnings.
+        if paths and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.
             for request, page in zip(wanted, pages, strict=False):
                 missed.examine(request, page)
         return pages
@@ -229,7 +229,7 @@ def execute(
         lacking = {}
     if lacking:
         send(Lacks([*lacking.values()]))
-    if postgres is not None and not ask.is_cosigned:  # Replicas of 0.3.0 must sign the same warnings.
+    if postgres is not None and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.
         for warning in postgres.warnings:
             context.warn(warning)
     if planned.ignored is not None:
@@ -287,7 +287,7 @@ def execute(
                 found.add(value)
             lines = found.take()
         warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
-        if planned.past_tables and not ask.is_cosigned:  # Replicas of 0.4.0 must sign the same warnings.
+        if planned.past_tables and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.
             warnings = _with_coverage(warnings, sources, read_pages)
         return Answer(
             lines,
@@ -331,7 +331,7 @@ def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: Re
         moment = past.moment if isinstance(past, Snapshot) else past.end or past.start
         if moment is None or moment.seq is not None or isinstance(past, History):
             continue
-        # Replicas of 0.3.0 must sign the same warnings for AS OF TIME.
+        # Replicas of 0.8.0 must sign the same warnings for AS OF TIME.
         is_asked = is_mirrored and (isinstance(past, JournalRange) or not ask.is_cosigned)
         if is_asked or moment.source_time_us is not None:
             wanted = LagWarnings(past.table, past, is_cosigned=ask.is_cosigned)

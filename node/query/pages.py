@@ -184,7 +184,7 @@ class LagWarnings(_Request, frozen=True):
 
     past: Snapshot | JournalRange
     is_cosigned: bool
-    """Whether to omit warnings that version 0.4.0 lacks, so that all replicas sign the same result."""
+    """Whether to omit warnings that replicas of 0.8.0 do not sign, so that all sign the same result."""
 
 
 class TakeNumbers(_Request, frozen=True):

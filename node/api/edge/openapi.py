@@ -192,7 +192,6 @@ def build_document(routes: Sequence[Route], *, version: str) -> dict[str, Any]:
             },
             "schemas": {
                 "Value": _VALUE_SCHEMA,
-                "Proof": {**components["DocumentProof"], "title": "Proof", "deprecated": True},
                 **{name: schema for name, schema in components.items() if name not in queries},
             },
         },

@@ -12,6 +12,7 @@ from node import limits
 from node.api.edge.route import IDEMPOTENCY_KEY, IF_MATCH, IF_NONE_MATCH, IMPORT, Call
 from node.problems import Problem, idempotency_key_refused
 from storage.commands import Condition
+from storage.store import Store
 
 _IF_MATCH = re.compile(IF_MATCH.pattern)
 _KEY = re.compile(IDEMPOTENCY_KEY.pattern)
@@ -134,3 +135,17 @@ def request_digest(call: Call, canonical_body: bytes, route_path: str | None = N
     digest = hashlib.sha256(b"".join(map(_with_length, parts[1:] if call.is_legacy_repeat else parts)))
     digest.update(canonical_body)
     return digest.digest()[: None if call.is_legacy_repeat else _REQUEST_DIGEST_SIZE_BYTES]
+
+
+def mark_legacy_repeat(call: Call, error: Exception, store: Store) -> bool:
+    """Whether `error` refuses a request whose key was saved in store format 5 or 6, with another digest.
+
+    If so, `request_digest` now gives that format's digest, and the handler must run again.
+    """
+    is_reused = isinstance(error, Problem) and error.slug == "idempotency-key-reused"
+    # A body that was read as a stream cannot be read again.
+    has_body = call.body is not None or not call.request.body_exists
+    if is_reused and has_body and call.route.transacts and call.names and not call.streaming:
+        key = call.header("Idempotency-Key")
+        call.is_legacy_repeat = key is not None and store.has_legacy_request(call.names[0], key)
+    return call.is_legacy_repeat

@@ -33,7 +33,7 @@ from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
 from node.api.edge.logged_reads import with_reads_logged
 from node.api.edge.parameters import parse_query
-from node.api.edge.preconditions import refuse_if_ignored
+from node.api.edge.preconditions import mark_legacy_repeat, refuse_if_ignored
 from node.api.edge.problems import problem_response_to
 from node.api.edge.request import Request
 from node.api.edge.route import FORWARDED, Call
@@ -46,7 +46,6 @@ from node.ledger.reads import Reads
 from node.problems import Problem
 from node.service.referencing import revealed
 from node.telemetry import Metrics
-from stele.format.expiring_key import is_expiring
 from stele.format.names import OWN_LEDGERS
 from storage.errors import InvariantBroken, LedgerUnknown, StorageError, StorageFailed
 from storage.store import Store
@@ -223,21 +222,11 @@ class Dispatcher:
         Raises NotLeader for a read that only the leader can answer, and what the handler raises.
         """
         handle = self.handlers[call.route.operation_id]
-        key = call.request.headers.get("Idempotency-Key") if call.route.transacts else None
-        key = key if key and key.isascii() and call.names else ""
-        # Keys that expire are the usual ones, and only a later client can have sent one to such a release.
-        if key and not is_expiring(key):
-            call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
         try:
             return await handle(call)
         except (Problem, StorageError) as error:
-            is_reused = isinstance(error, Problem) and error.slug == "idempotency-key-reused"
-            # A body that was read as a stream cannot be read again.
-            has_body = call.body is not None or not call.request.body_exists
-            if key and is_reused and has_body and not (call.streaming or call.is_legacy_repeat):
-                call.is_legacy_repeat = self.store.has_legacy_request(call.names[0], key)
-                if call.is_legacy_repeat:
-                    return await handle(call)
+            if mark_legacy_repeat(call, error, self.store):
+                return await handle(call)
             # Once the answer has begun, another one cannot follow on the connection.
             if call.streaming or not _may_exist_elsewhere(call, error):
                 raise

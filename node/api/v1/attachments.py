@@ -279,7 +279,6 @@ async def list_attachments(call: Call, query: AttachmentsQuery, views: Views) ->
         return answer_struct(listed)
     found = [each for each in listed.attachments if not each.superseded]
     if query.superseded:
-        # Clients of version 0.2.0 take the first file of a name for the current one.
         names = {each.name for each in found}
         found = [each for each in listed.attachments if each.name in names]
     return answer_struct(msgspec.structs.replace(listed, attachments=found))

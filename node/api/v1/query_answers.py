@@ -21,16 +21,14 @@ def answer_rows(call: Call, done: Done, *, in_lines: bool = False) -> WholeAnswe
     columns, lines = _columns_and_rows(done.lines) if done.tag else (b"", done.lines)
     if in_lines:
         body = (
-            (columns and b"{%b}\n" % columns)
-            + _rows_in_lines(lines)
-            + _last_line(call, lines.count(b"\n"), done)
+            (columns and b"{%b}\n" % columns) + _rows_in_lines(lines) + _last_line(lines.count(b"\n"), done)
         )
     else:
         named = b"" if done.reads is None else b',"reads":' + encode(done.reads)
         body = b'{%b,"read_seq":%d%b}' % (
             (columns and columns + b",") + _rows_at_once(lines),
             done.seq,
-            named + _last_members(call, done),
+            named + _last_members(done),
         )
     headers = {"Content-Type": NDJSON if in_lines else JSON}
     if done.repeated:
@@ -60,22 +58,21 @@ def _columns_and_rows(lines: bytes) -> tuple[bytes, bytes]:
     return b'"columns":' + columns, rows
 
 
-def _last_members(call: Call, done: Done) -> bytes:
+def _last_members(done: Done) -> bytes:
     """The JSON fragment that ends a query's response: `tag`, `erased`, `warnings` and `notices`, if set."""
     members = b',"tag":' + encode(done.tag) if done.tag else b""
     members += b"" if done.erased is None else b',"erased":%d' % done.erased
     if not done.warnings:
         return members
-    # PostgreSQL has one kind of warning. The erasures of client 0.5.0 look for notices in `warnings`.
-    has_one_list = done.tag or (call.header("User-Agent") or "").startswith("stele-python/0.5.")
-    notices = [] if has_one_list else [*filter(is_notice, done.warnings)]
+    # PostgreSQL has one kind of warning.
+    notices = [] if done.tag else [*filter(is_notice, done.warnings)]
     if warnings := [each for each in done.warnings if each not in notices]:
         members += b',"warnings":' + encode(warnings)
     return members + b',"notices":' + encode(notices) if notices else members
 
 
-def _last_line(call: Call, rows: int, done: Done) -> bytes:
-    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, done.seq, _last_members(call, done))
+def _last_line(rows: int, done: Done) -> bytes:
+    return b'{"rows":%d,"read_seq":%d%b}\n' % (rows, done.seq, _last_members(done))
 
 
 def _rows_in_lines(lines: bytes) -> bytes:
@@ -132,7 +129,7 @@ async def streamed(
         done = await run(stream.take, report=stream.report if reports else None)
         if stream.response is None and call.is_postgres:
             return answer_rows(call, done, in_lines=True)
-        ending = stream.encoded(done.lines) + _last_line(call, stream.count, done)
+        ending = stream.encoded(done.lines) + _last_line(stream.count, done)
     except Exception as error:
         problem = problem_of(error)
         if stream.response is None or problem is None:

@@ -41,11 +41,9 @@ def as_repeat(
     if members.pop(_KEY, None) is None:
         members[_KEY], path = msgspec.Raw(encode(key)), _IN_BATCH
     text, first = encode(dict(sorted(members.items()))), copy(call)
-    for is_legacy in (False, True):
-        first.is_legacy_repeat = is_legacy
-        digest = request_digest(first, text, path)
-        if isinstance(writer.store.repeated(command.ledger, key, digest), Committed):
-            tx, at_us = writer.new_stamp()
-            ledger_id = command.ledger_id or ledger.id
-            return replace(command, tx=tx, at=at_us, request_digest=digest, ledger_id=ledger_id)
-    return None
+    first.is_legacy_repeat = writer.store.has_legacy_request(command.ledger, key)
+    digest = request_digest(first, text, path)
+    if not isinstance(writer.store.repeated(command.ledger, key, digest), Committed):
+        return None
+    tx, at_us = writer.new_stamp()
+    return replace(command, tx=tx, at=at_us, request_digest=digest, ledger_id=command.ledger_id or ledger.id)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from itertools import islice
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 from msgspec import UNSET, Meta, UnsetType
 from msgspec.structs import replace
@@ -41,13 +41,6 @@ from storage.store import Store
 from storage.view import TableInfo, View
 
 ROUTES = Routes("tables", "/v1/ledgers/{ledger}/tables")
-
-_Tables = TypeVar("_Tables", wire.TableInfo, wire.TableList)
-
-_INCOMPLETE = (
-    '299 - "`declaration` lacks keys, references, types, defaults or checks, because the client of 0.2.0 '
-    'also has the default User-Agent of aiohttp: send a User-Agent of your own"'
-)
 
 
 class TablesQuery(ViewQuery, kw_only=True, frozen=True):
@@ -126,7 +119,7 @@ async def put_table(
     for wanted in settings.indexes:
         tx = writer.stamps.transaction_id(at)
         await create_index(sender, wanted, writer.origin(tx, at, by, ledger_id))
-    return _answer(call, _changed(call, writer.store), status=200 if existed else 201)
+    return answer_struct(_changed(call, writer.store), status=200 if existed else 201)
 
 
 @ROUTES(
@@ -158,7 +151,7 @@ async def patch_table(
         return after
 
     await declaring.declare(sender, ledger, query.wanted_ledger, name, alter, write_once)
-    return _answer(call, replace(_changed(call, declaring.writer.store), warnings=warnings or None))
+    return answer_struct(replace(_changed(call, declaring.writer.store), warnings=warnings or None))
 
 
 async def _alteration(call: Call, writer: Writer, settings: schemas.DeclarationSettings) -> Alter:
@@ -219,13 +212,12 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
         found = (each for each in tables_of(view, name) if call.principal.may("verify", ledger, each.name))
         shown = list(islice(found, query.limit + 1))
     more, shown = len(shown) > query.limit, shown[: query.limit]
-    return _answer(
-        call,
+    return answer_struct(
         wire.TableList(
             tables=[_described(call, view, each) for each in shown],
             read_seq=view.seq,
             next=f"{shown[-1].name}/{view.ledger_id.hex()}" if more else None,
-        ),
+        )
     )
 
 
@@ -234,7 +226,7 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[w
     """Get a table and its indexes."""
     _, name = call.names
     view = await views.view(call.reading(query))
-    return _answer(call, _described(call, view, _table(view, name), view.seq))
+    return answer_struct(_described(call, view, _table(view, name), view.seq))
 
 
 @ROUTES(
@@ -252,7 +244,7 @@ async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAns
     table_id = "" if query.table_id is UNSET else query.table_id
     command = DropTable(ledger, name, *origin, table_id)
     writer.accepted(command, await writer.define(command, call.principal, import_named(call)))
-    return _answer(call, _changed(call, writer.store))
+    return answer_struct(_changed(call, writer.store))
 
 
 def _table(view: View, name: str) -> TableInfo:
@@ -283,22 +275,3 @@ def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> w
         definitions=None if info.declaration is None else definitions_of(info.declaration),
         write_once_seq=info.write_once_seq,
     )
-
-
-def _answer(call: Call, whole: _Tables, status: int = 200) -> WholeAnswer[_Tables]:
-    """Respond with tables, and warn if their declarations had to be shortened for the caller.
-
-    The Python client of 0.2.0 refuses unknown members of a declaration. Its requests cannot be told from
-    those of other programs that have aiohttp's user agent.
-    """
-    shown = _released_form(whole) if " aiohttp/" in (call.header("User-Agent") or "") else whole
-    response = answer_struct(shown, status=status)
-    if shown != whole:
-        response.headers["Warning"] = _INCOMPLETE
-    return response
-
-
-def _released_form(whole: _Tables) -> _Tables:
-    if isinstance(whole, wire.TableList):
-        return replace(whole, tables=[_released_form(each) for each in whole.tables])
-    return replace(whole, declaration=whole.declaration and whole.declaration.released_form)
