@@ -1,4 +1,4 @@
 """Benchmarks. Each package but `common` is a subject of ``python -m bench``, and has a module `command`.
 
-`limits` has all sizes and durations, and `former_names` the commands of earlier releases.
+`limits` has all sizes and durations.
 """

@@ -6,7 +6,6 @@ import sys
 from cyclopts import App
 
 from bench.common.connection import BenchmarkError
-from bench.former_names import translated
 from stele.client import SteleError
 
 SUBJECTS = (
@@ -30,7 +29,9 @@ for _subject in SUBJECTS:
 
 def main() -> int:
     try:
-        words = translated(sys.argv[1:])
+        words = sys.argv[1:]
+        if not words or (words[0].startswith("-") and words[0] not in app.help_flags):
+            words.insert(0, "peers")
         if words[0] in app.help_flags:
             app.resolved_commands()  # The list has the summaries of only those subjects that are imported.
         app(words)

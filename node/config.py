@@ -332,13 +332,7 @@ class Config:
     raft_port: int = 7500
     peers: Annotated[
         tuple[Peer, ...],
-        Parameter(
-            name=("--peers", "--peer"),
-            converter=_parse_peers,
-            accepts_keys=False,
-            n_tokens=1,
-            negative="",
-        ),
+        Parameter(converter=_parse_peers, accepts_keys=False, n_tokens=1, negative=""),
     ] = ()
     join: Annotated[bool, Parameter(negative="")] = False
     raft_ca_file: Path | None = None

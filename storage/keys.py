@@ -68,7 +68,6 @@ _U64_MAX = (1 << 64) - 1
 _U32_MAX = (1 << 32) - 1
 
 _ledger = struct.Struct(">cI").pack
-_ledger_u32 = struct.Struct(">cII").pack
 _ledger_u64 = struct.Struct(">cIQ").pack
 _ledger_u64_u64 = struct.Struct(">cIQQ").pack
 _tile = struct.Struct(">cIBQ").pack

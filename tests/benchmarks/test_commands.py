@@ -1,52 +1,11 @@
-"""Each subject runs, and the commands of release 0.7.0's manual lead to a subject."""
+"""Each subject runs."""
 
 import pytest
 
 from bench.__main__ import SUBJECTS, app
 from bench.common import postgres
-from bench.former_names import translated
 from tests.benchmarks.running import bench, cells
 from tests.required import lacking
-
-
-@pytest.mark.parametrize(
-    ("former", "subject", "options"),
-    [
-        ("", "peers", {}),
-        ("--quick", "peers", {"quick": True}),
-        ("sustained --documents 10000000 --seconds 10 --rounds 4", "peers", {"documents": 10**7}),
-        ("archive --seconds 3", "recovery", {"only": "archiver", "seconds": 3}),
-        ("balance --documents 200000", "proofs", {"documents": 200_000}),
-        ("bank --seconds 3", "transfers", {"seconds": 3}),
-        ("bank --provable", "transfers", {"provable": True}),
-        ("changes-by --blocks 227000 --against HEAD", "scans", {"events": 227_000, "only": "changes"}),
-        ("large-ledger --events 5000000 --only verify,audit,changes,fsck", "scans", {"events": 5_000_000}),
-        ("large-ledger --data d --only queries,erase --against HEAD", "scans", {"against": "HEAD"}),
-        ("large-ledger --payments 3000000 --data d", "size", {"payments": 3_000_000}),
-        ("large-ledger --data d --payments=3000000", "size", {"payments": 3_000_000}),
-        ("size --documents 30000000 --seconds 40 --data d", "size", {"documents": 30_000_000}),
-        (
-            "maintenance --rate-per-s 200 --only away,snapshot --commit HEAD",
-            "maintenance",
-            {"commit": "HEAD"},
-        ),
-        ("cost", "writes", {"only": "cost"}),
-        ("disk", "writes", {"only": "disk"}),
-        ("standby", "writes", {"only": "standby"}),
-        ("security --seconds 1", "writes", {"only": "security"}),
-        ("source --rows 100000", "integrations", {"only": "source", "rows": 100_000}),
-        ("gateway --rows 100000", "integrations", {"only": "gateway", "rows": 100_000}),
-        ("logs --records=100000", "integrations", {"only": "logs", "rows": 100_000}),
-        ("sink --documents 200000 --seconds 1", "integrations", {"only": "sink", "rows": 200_000}),
-        ("move", "integrations", {"only": "move"}),
-        ("soak --documents 5000 --minutes 3 --rate-per-s 50 --output d/soak.md", "soak", {"minutes": 3}),
-    ],
-)
-@pytest.mark.system
-def test_a_command_of_the_former_manual_leads_to_its_subject(former, subject, options):
-    command, bound, _ = app.parse_args(translated(former.split()), exit_on_error=False)
-    assert command.__name__ == subject
-    assert options.items() <= bound.arguments.items()
 
 
 @pytest.mark.system

@@ -31,7 +31,7 @@ class Timed:
                 *("--data-dir", str(root / f"n{number}"), "--log-key-file", str(root / "log-key.pem")),
                 *("--http-port", str(base + number), "--raft-port", str(base + 100 + number)),
                 *("--access-control", "--first-token", FIRST_TOKEN),
-                *(argument for peer in peers for argument in ("--peer", peer)),
+                *(argument for peer in peers for argument in ("--peers", peer)),
             ]
             for number in range(3)
         }

@@ -78,12 +78,12 @@ def otlp_with(count, **fields):
 async def test_many_of_the_largest_requests_fit_in_memory(url):
     size, protobuf = limits.BODY_SIZE_BYTES_MAX - 1000, "application/x-protobuf"
     cases = [
-        ("/", b'{"text":"%b"}\n' % (b"x" * 800) * limits.RECORDS_MAX, "application/json"),
+        ("/", b'{"text":"%b"}\n' % (b"x" * 800) * 20_000, "application/json"),
         ("/", b"\xef\xbb\xbf" + b'{"text":"%b"}\r\n' % (b"x" * size), "application/json"),
         ("/", b'{"a":[%b{}]}\n' % (b"{}," * 24_000) * 20, "application/json"),
         ("/v1/logs", otlp_with(8192, body={"string_value": "x" * 2000}), protobuf),
         ("/v1/logs", otlp_with(1, body={"string_value": "x" * size}), protobuf),
-        ("/v1/logs", otlp_with(limits.RECORDS_MAX), protobuf),
+        ("/v1/logs", otlp_with(20_000), protobuf),
         ("/v1/logs", b"\n\0" * 190_000 + otlp_with(1), protobuf),
         ("/v1/logs", otlp_with(1, body={"string_value": "\0" * 2_000_000}), protobuf),
         ("/v1/logs", otlp_with(4, attributes=[{}] * 49_000), protobuf),

@@ -3,11 +3,9 @@
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.client import ApprovalRule, BlockingClient, Client, Conflict, Put, SigningKey
-from stele.format import merkle
+from stele.client import ApprovalRule, BlockingClient, Client, Conflict, Delete, Put, SigningKey
 from stele.format.cosignature import Cosigner
 from stele.verify import TrustPolicy, VerifierKey
-from stele.witness.records import WitnessDamaged, load_or_create_key
 from storage import keys
 from storage.database.engine import Batch, Engine
 from tests.cluster.members import Members
@@ -15,15 +13,13 @@ from tests.node.served import ServedNode
 from tests.waiting import eventually
 
 
-async def test_transact_takes_operations_and_warns(tmp_path):
+@pytest.mark.filterwarnings("error::DeprecationWarning")
+async def test_transact_takes_operations(tmp_path):
     with ServedNode(tmp_path) as node:
         async with Client(node.url) as client:
             ledger = client.ledger(node.ledger("books"))
-            with pytest.deprecated_call() as warned:
-                await ledger.transact([Put("cars", "a", {"n": 1})])
-            assert warned[0].filename == __file__
-            with pytest.deprecated_call():
-                await ledger.transact_json(b'{"operations":[{"op":"delete","table":"cars","key":"a"}]}')
+            await ledger.transact([Put("cars", "a", {"n": 1})])
+            await ledger.transact(operations=[Delete("cars", "a")])
             assert [each.data async for each in ledger.history("cars", "a")] == [None, {"n": 1}]
 
 
@@ -60,18 +56,6 @@ def test_the_nearest_signers_are_replicas():
     )
     assert [each.key for each in policy.nearest_signers()] == [VerifierKey.parse(one), VerifierKey.parse(two)]
     assert policy.least_signers() == 2
-
-
-def test_moved_functions(tmp_path):
-    with pytest.deprecated_call():
-        assert merkle.path_in_leaves([b"a" * 32, b"b" * 32], 0) == [b"b" * 32]
-    with pytest.deprecated_call():
-        assert (
-            load_or_create_key(tmp_path / "key").public_key()
-            == load_or_create_key(tmp_path / "key").public_key()
-        )
-    with pytest.deprecated_call(), pytest.raises(WitnessDamaged):
-        load_or_create_key(tmp_path)
 
 
 @pytest.mark.system

@@ -1,6 +1,7 @@
 """Names, arguments, flags, settings, routes and metrics of the last release still exist."""
 
 import pkgutil
+import re
 from functools import cache
 
 import pytest
@@ -12,6 +13,21 @@ current = cache(surface)
 
 ENUM_ARGUMENTS = {"value", "names", "qualname", "boundary"}
 """The constructor of an enumeration is Python's, and its signature depends on the version."""
+
+INNER_STEPS = (
+    "check_absence|check_denied|check_unproved|floor|get_proved|get_stored|history_proved|next_revision|"
+    "proved_state|refuse_older|sign_until_current|signatures|signatures_of|signed_operations|with_quorum|"
+    "write_signed"
+)
+REMOVED = (
+    r"stele\.client:(Blocking)?Ledger\.transact_json is gone",
+    rf"stele\.client:Ledger\.({INNER_STEPS}) is gone",
+    r"steled .* lacks --peer",
+    r"steled downgrade is gone",
+    r"(GET|POST) \S+ lacks witnesses",
+    r"schema Proof is gone",
+)
+"""The intended breaks: `steled downgrade`, and what the last manual omits or marks as deprecated."""
 
 
 def lookup(name):
@@ -41,9 +57,8 @@ def breaks(listing):
 
 
 @pytest.mark.system
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
 def test_the_surface_of_the_last_release_remains():
-    found = list(breaks(SURFACE.read_text()))
+    found = [each for each in breaks(SURFACE.read_text()) if not re.fullmatch("|".join(REMOVED), each)]
     assert not found, "\n".join(found)
 
 

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import copy
 import sqlite3
+from collections.abc import Callable
 from contextlib import nullcontext
 
 import pytest
 
 from stele.format.times import format_time
-from stele.journal.spilled_puts import SpilledPuts
+from stele.journal.spilled_store import spilled_store
 from stele.report.findings import Period, examine
 from stele.verify.chain import Chain
 from stele.verify.corrections import EndedRetentions
@@ -20,6 +21,7 @@ from stele.verify.limits import SAVED_ROWS_PER_FRAME_MAX
 from stele.verify.merkle import leaf_hash
 from stele.verify.replaced_puts import ReplacedPuts
 from stele.verify.saved_chain import restored
+from stele.verify.store import Store
 from stele.verify.withheld import LateErasure
 from tests.cli.test_reports import ALWAYS
 from tests.storage.apply.signing import signers
@@ -68,7 +70,7 @@ def test_only_puts_inside_the_retention_are_kept(shown: str) -> None:
 @pytest.mark.parametrize("version", range(4))
 def test_an_audit_that_goes_on_knows_the_times(version: int) -> None:
     journal = kept()
-    chain, _ = restored(replayed(journal)[1], LEDGER.hex(), journal.name, SpilledPuts())
+    chain, _ = restored(replayed(journal)[1], LEDGER.hex(), journal.name, ReplacedPuts(spilled_store()))
     chain.append(to_line(journal.blocks[-1]))
     journal.erase("t@1", "ada", version)
     if version in ERASABLE:
@@ -145,9 +147,9 @@ def test_an_export_may_begin_after_the_erased_version() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("store", [ReplacedPuts, SpilledPuts])
-def test_the_latest_time_counts_also_if_it_was_corrected(store: type[ReplacedPuts]) -> None:
-    puts = store()
+@pytest.mark.parametrize("store", [Store, spilled_store])
+def test_the_latest_time_counts_also_if_it_was_corrected(store: Callable[[], Store]) -> None:
+    puts = ReplacedPuts(store())
     count = SAVED_ROWS_PER_FRAME_MAX + 2
     for version in range(count):
         puts.add(("t@1", "ada", version, -version))
@@ -163,7 +165,7 @@ def test_a_full_disk_is_no_fault_of_the_journal(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setenv("STELE_VERIFY_MEMORY_MB", "0")
     monkeypatch.setattr(sqlite3, "connect", full)
     with pytest.raises(OSError, match="TMPDIR"):
-        verify_export(erased(0, "erased").export(), VERIFIER, replaced=SpilledPuts())
+        verify_export(erased(0, "erased").export(), VERIFIER, replaced=ReplacedPuts(spilled_store()))
 
 
 @pytest.mark.parametrize(("erase_after_days", "has_expired"), [(None, False), (30, False), (9, True)])

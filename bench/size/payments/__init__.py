@@ -1,1 +1,1 @@
-"""`bench large-ledger --payments`: what the upkeep of a ledger of small transactions costs as it ages."""
+"""`bench size --payments`: what the upkeep of a ledger of small transactions costs as it ages."""

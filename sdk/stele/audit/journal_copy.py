@@ -14,7 +14,7 @@ import hashlib
 import os
 import shutil
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
@@ -213,14 +213,8 @@ class JournalCopy:
             raise CopyDamaged(f"{self._journal} has been truncated")
         return digest
 
-    def keep_replay(self, frames: Iterable[bytes]) -> None:
-        """Save the state of the verification (stele.verify.saved_chain)."""
-        with _writing(self._replay), replacing(self._replay, mode=0o600) as file:
-            for frame in frames:
-                file.write(len(frame).to_bytes(4, "big") + frame)
-
     def replay(self) -> Iterator[bytes] | None:
-        """The frames saved by `keep_replay`, or None."""
+        """The frames of `replay.state` (stele.verify.saved_chain), or None."""
         return self._frames() if self._replay.exists() else None
 
     def delete_replay(self) -> None:

@@ -36,7 +36,6 @@ from stele.client.results.rows import Rows
 from stele.client.transport.credentials import TokenSource
 from stele.client.trust.memory import CheckpointMemory
 from stele.client.trust.policy import TrustPolicy
-from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
 from stele.query.syntax.tokens import may_change
 from stele.verify.policy import TrustPolicy as Policy
@@ -235,11 +234,6 @@ class BlockingLedger(Bridged):
     import_qldb = blocking(Ledger.import_qldb)
     changes = blocking_iterator(Ledger.changes, live=True)
 
-    def transact_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
-        """Deprecated: use `write_json`."""
-        warn_replaced("transact_json", "write_json")
-        return self.write_json(body, idempotency_key=idempotency_key)
-
     @overload
     def transact(
         self, work: Callable[[BlockingTransaction], T], *, idempotency_key: Key | None = None
@@ -257,7 +251,6 @@ class BlockingLedger(Bridged):
         function, which would never run.
         """
         if not callable(work):
-            warn_replaced("transact with a list of operations", "write")
             return self.write(options.pop("operations", work), **options)
         key = options.pop("idempotency_key", None)
         if options:

@@ -43,7 +43,6 @@ from stele.client.trust.making import Policies
 from stele.client.trust.memory import CheckpointMemory
 from stele.client.trust.policy import TrustPolicy
 from stele.common.local_paths import local_path
-from stele.format.deprecation import warn_replaced
 from stele.format.note import SigningKey
 from stele.wire.transactions import Committed
 
@@ -189,28 +188,12 @@ class Ledger:
     ledger_id = delegate(LedgerSession.ledger_id)
     copy = delegate(LedgerSession.copy)
     next_version = delegate(SignedWrites.next_version)
-    next_revision = delegate(SignedWrites.next_revision)
-    proved_state = delegate(SignedWrites.proved_state)
-    signatures = delegate(SignedWrites.signatures)
-    signatures_of = delegate(SignedWrites.signatures_of)
-    signed_operations = delegate(SignedWrites.signed_operations)
-    sign_until_current = delegate(SignedWrites.sign_until_current)
-    write_signed = delegate(SignedWrites.write_signed)
 
     # Steps of verified reads and streams
     guard = delegate(LedgerSession.guard)
     guard_of_the_past = delegate(LedgerSession.guard_of_the_past)
-    with_quorum = delegate(LedgerSession.with_quorum)
     known_size = delegate(LedgerSession.known_size)
     note_written = delegate(LedgerSession.note_written)
-    check_denied = delegate(LedgerSession.check_denied)
-    floor = delegate(ProvedReads.floor)
-    get_proved = delegate(ProvedReads.get_proved)
-    get_stored = delegate(ProvedReads.get_stored)
-    history_proved = delegate(ProvedReads.history_proved)
-    check_absence = delegate(ProvedReads.check_absence)
-    check_unproved = delegate(ProvedReads.check_unproved)
-    refuse_older = delegate(ProvedReads.refuse_older)
     admit_covering = delegate(ProvedReads.admit_covering)
     check_position = delegate(Changes.check_position)
     changes_as = delegate(Changes.changes_as)
@@ -316,11 +299,6 @@ class Ledger:
 
         return PostgresStatements(self._session, self._parts["ProvedReads"])
 
-    async def transact_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
-        """Deprecated: use `write_json`."""
-        warn_replaced("transact_json", "write_json")
-        return await self.write_json(body, idempotency_key=idempotency_key)
-
     @overload
     async def transact(
         self, work: Callable[[Transaction], Awaitable[T]], *, idempotency_key: Key | None = None
@@ -357,7 +335,6 @@ class Ledger:
         raise TransactionCommitted, OwnWriteConflict or Invalid.
         """
         if not callable(work):
-            warn_replaced("transact with a list of operations", "write")
             return await self.write(options.pop("operations", work), **options)
         key = options.pop("idempotency_key", None)
         if options:

@@ -16,7 +16,6 @@ from uuid import UUID
 
 import msgspec
 
-from stele.format.deprecation import moved
 from stele.wire.approvals import Approval as Approval
 from stele.wire.approvals import ApprovalList as ApprovalList
 from stele.wire.approvals import RulesAnswer
@@ -267,6 +266,3 @@ class TimestampList(msgspec.Struct, frozen=True):
 class BlockPage(msgspec.Struct, frozen=True):
     blocks: list[msgspec.Raw]
     next: int | None = None
-
-
-moved(__name__)

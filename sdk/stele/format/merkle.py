@@ -9,7 +9,6 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 
-from stele.format.deprecation import warn_replaced
 from stele.format.errors import InvalidProofRequest
 
 HashReader = Callable[[int, int], bytes]
@@ -36,12 +35,6 @@ def root_of_leaves(hashes: Sequence[bytes]) -> bytes:
     while len(hashes) > 1:
         hashes = _next_level(hashes)
     return hashes[0]
-
-
-def path_in_leaves(hashes: Sequence[bytes], index: int) -> list[bytes]:
-    """Deprecated: use `paths_in_leaves`."""
-    warn_replaced("path_in_leaves", "paths_in_leaves")
-    return paths_in_leaves(hashes, [index])[0]
 
 
 def paths_in_leaves(hashes: Sequence[bytes], indexes: Sequence[int]) -> list[list[bytes]]:

@@ -10,7 +10,6 @@ from itertools import chain
 from typing import Literal, NamedTuple
 
 from stele.client.queries.postgres import Statement
-from stele.format.deprecation import moved
 from stele.gateway import limits
 from stele.gateway.catalogue import Column
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
@@ -244,6 +243,3 @@ class StatementRegistry:
         for name, each in [*self._portals.items()]:
             if each.scope != "session" and not (keeps_held and each.scope == "held"):
                 await self.close_portal(name)
-
-
-moved(__name__)

@@ -24,8 +24,6 @@ BODY_SIZE_BYTES_MAX = 16 << 20
 READ_SIZE_BYTES = 64 << 10
 WAITING_SIZE_BYTES_MAX = 24 << 20
 """The memory limit for the decompressed bodies of all requests together."""
-RECORDS_MAX = 20_000
-"""The most records that a receiver of version 0.4.0 accepts in a request."""
 ENVELOPE_FIELDS_MAX = 200_000
 """The base limit on an OTLP request's fields outside its log records. Each record raises the limit."""
 REPEATED_SIZE_BYTES_MAX = 64 << 20

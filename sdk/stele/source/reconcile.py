@@ -19,7 +19,6 @@ from msgspec.structs import replace
 from psycopg2.extensions import connection as Connection
 
 from stele.common.observer import Observer
-from stele.format.deprecation import moved
 from stele.source import declarations, dropped, erasures, slots
 from stele.source.catalogue import scope_of
 from stele.source.database import blocking
@@ -285,6 +284,3 @@ def _with_notes(data: bytes) -> dict[str, tuple[Any, Any]]:
         for name in document | notes
         if name in notes or document[name] is not None
     }
-
-
-moved(__name__)

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from stele.format.deprecation import moved
 from stele.source import publication
 from stele.source.catalogue import Catalogue
 from stele.source.checks import comment, identity_advice, reading_advice
@@ -191,6 +190,3 @@ def _left_out(catalogue: Catalogue, settings: Settings) -> Iterator[tuple[str, s
                 table.sql_name,
                 comment("This is a partition of a table in another schema: follow its root."),
             )
-
-
-moved(__name__)

@@ -10,7 +10,6 @@ from functools import partial
 from itertools import islice
 from typing import Any, NamedTuple
 
-from stele.format.deprecation import moved
 from stele.format.limits import INTEGER_MAX
 from stele.query.postgres import arrays, types
 from stele.rules.declaration import Field
@@ -116,6 +115,3 @@ _CONVERSIONS: dict[str, Callable[[str], Any]] = {
     "DATE": _date,
     "TIMESTAMP": _timestamp,
 }
-
-
-moved(__name__)

@@ -8,7 +8,6 @@ from typing import Final
 
 import msgspec
 
-from stele.format.deprecation import moved
 from stele.format.errors import InvalidSignedWrite
 from stele.rules import changes
 from stele.rules.errors import RuleBroken, Waiver
@@ -50,6 +49,3 @@ def rules_checked(where: str) -> Iterator[None]:
         raise kind(f"{where}: {error.fact}") from None
     except InvalidSignedWrite as error:
         raise InvalidSignature(f"{where}: {error}") from None
-
-
-moved(__name__)

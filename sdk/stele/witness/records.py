@@ -5,12 +5,8 @@ from __future__ import annotations
 import hashlib
 from pathlib import Path
 
-from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-
 from stele.common.files import write_private
 from stele.common.system import lock_file
-from stele.format.deprecation import warn_replaced
-from stele.key_files import private_keys
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint_text
 from stele.verify.errors import VerificationError
 from stele.verify.limits import ADD_CHECKPOINT_SIZE_BYTES_MAX
@@ -75,14 +71,3 @@ class Records:
 
     def _path(self, origin: str) -> Path:
         return self._directory / f"{hashlib.sha256(origin.encode()).hexdigest()}.note"
-
-
-def load_or_create_key(path: Path) -> Ed25519PrivateKey:
-    """Deprecated: use `stele.key_files.private_keys.load_or_create_key`. Raises WitnessDamaged."""
-    warn_replaced(
-        "stele.witness.records.load_or_create_key", "stele.key_files.private_keys.load_or_create_key"
-    )
-    try:
-        return private_keys.load_or_create_key(path)
-    except private_keys.PrivateKeyInvalid as error:
-        raise WitnessDamaged(str(error)) from error

@@ -298,7 +298,7 @@ def test_a_member_gets_no_new_log_while_another_runs(node, data, capsys, monkeyp
     flip(*log_tables(data))
     monkeypatch.setattr("node.upkeep.membership.probe", lambda member, **_: Presence.RUNS)
     before = contents(data)
-    assert recover(node, "--rebuild-log", *(f"--peer={each}" for each in PEERS)) == 2
+    assert recover(node, "--rebuild-log", *(f"--peers={each}" for each in PEERS)) == 2
     assert "n1, n2 still runs" in capsys.readouterr().err
     assert contents(data) == before
 

@@ -31,7 +31,7 @@ with BlockingClient(url, trust=TrustPolicy.parse(policy.read_text())) as client:
     again = shop.transact(operations=[Put("orders", key, {"n": 1}) for key in "abc"], idempotency_key="once")
     assert again.seq == first.seq == shop.transaction(first.tx).seq
     shop.transact([Delete("orders", "b")], conditions=[Unchanged("orders", "b")], read_seq=first.seq)
-    shop.transact_json(b'{"operations":[{"op":"put","table":"orders","key":"a","data":{"n":2}}]}')
+    shop.transact([Put("orders", "a", {"n": 2})])
     assert shop.get("orders", "a").data == {"n": 2}
     assert shop.get("orders", "a", version=0).data == {"n": 1}
     assert shop.get("orders", "a", as_of_seq=first.seq).data == {"n": 1}

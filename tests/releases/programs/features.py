@@ -16,11 +16,15 @@ from itertools import islice
 from pathlib import Path
 
 import msgspec
-from stele.private_keys import load_or_create_key
 
 from stele.cli.main import run
 from stele.client import ApprovalRule, BlockingClient, Put, SteleError, TrustPolicy, Update, Write
 from stele.format.note import SigningKey, sign_note
+
+try:
+    from stele.key_files.private_keys import load_or_create_key
+except ModuleNotFoundError:  # This program also runs with releases that predate the package.
+    from stele.private_keys import load_or_create_key
 
 FILE = random.Random(1).randbytes(2_000_000)
 WAIT_S = 60

@@ -8,7 +8,6 @@ import inspect
 import pkgutil
 import re
 import tomllib
-import warnings
 from importlib import import_module
 from pathlib import Path
 
@@ -65,8 +64,7 @@ def listed():
 def python_names():
     for name in (*exported(), *listed()):
         try:
-            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
-                value = pkgutil.resolve_name(name)
+            value = pkgutil.resolve_name(name)
         except (ImportError, AttributeError):  # This program also runs with releases that predate a name.
             continue
         yield from members(name, value)

@@ -1,5 +1,1 @@
 """Bulk loads."""
-
-from stele.format.lazy import export_lazily
-
-export_lazily(__name__)

@@ -67,7 +67,6 @@ from stele.client.session import document_path, table_path
 from stele.client.tables.key_hints import hint_at_key
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
-from stele.format.deprecation import moved
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
@@ -803,6 +802,3 @@ def _begun(answer: Answer) -> tuple[Answer, Begun]:
 
 def _document(answer: Answer, *, typed: bool) -> TransactionDocument:
     return typed_document(answer.decode(TransactionDocument), types_in(answer) if typed else None)
-
-
-moved(__name__)

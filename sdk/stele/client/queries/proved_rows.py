@@ -13,7 +13,6 @@ from stele.client.limits import PROOFS_AT_ONCE
 from stele.client.queries.evaluation import document_value, parameter_values, result_row
 from stele.client.results.rows import Rows, rows_with
 from stele.complete.needed_tables import check_unambiguous, needed_tables
-from stele.format.deprecation import moved
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.errors import QueryError
@@ -107,6 +106,3 @@ class _Documents:
         new = [key for key in keys if (table, key) not in self._known]
         found = await asyncio.gather(*[self._prove(table, key) for key in new])
         self._known.update({(table, key): document for key, document in zip(new, found, strict=True)})
-
-
-moved(__name__)

@@ -1,5 +1,1 @@
 """Tables, their indexes, and their retention."""
-
-from stele.format.lazy import export_lazily
-
-export_lazily(__name__)

@@ -39,7 +39,6 @@ from stele.client.transport import retry
 from stele.client.transport.outcome import is_refusal
 from stele.client.transport.response import Answer
 from stele.client.transport.write_order import Turn
-from stele.format.deprecation import moved
 from stele.wire.writes import WRITES_PER_REQUEST_MAX, SingleWrite, WriteResponse, is_write
 
 Destination = tuple[str, str | None]
@@ -369,6 +368,3 @@ def _own_copy(error: Exception) -> Exception:
 
 def _unusable(reason: str) -> ServerFailed:
     return ServerFailed(f"the answer is not what this client expects: {reason}")
-
-
-moved(__name__)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 
-from stele.format.deprecation import moved
 from stele.rules.declaration import folded
 
 _PART = r"""\s*(?:"(?:[^"]|"")+"|[A-Za-z_\x80-\U0010ffff][\w$\x80-\U0010ffff]*)\s*"""
@@ -19,6 +18,3 @@ def name_parts(text: str) -> tuple[str, ...]:
     """The parts of a name such as `public."Accounts"`."""
     found = re.findall(r'"((?:[^"]|"")+)"|([^."\s][^."]*)', text)
     return tuple([inner.replace('""', '"') or folded(plain.strip()) for inner, plain in found])
-
-
-moved(__name__)

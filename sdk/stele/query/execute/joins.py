@@ -8,7 +8,6 @@ from itertools import chain
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from stele.format.deprecation import moved
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Evaluate, Row, Rows, Run, Table
 from stele.query.values.model import Value, is_known, is_number
@@ -280,6 +279,3 @@ def joined(
                     yield (*beginning, *right)
 
     return rows
-
-
-moved(__name__)

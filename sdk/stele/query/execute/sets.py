@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from stele.format.deprecation import moved
 from stele.query.values.decimals import as_number
 from stele.query.values.model import Value, as_time
 from stele.query.values.order import TAKING_TEXTS, Key, order_key, unique
@@ -57,6 +56,3 @@ def combine(
             found.append(each)
         counts[own] -= 1
     return found
-
-
-moved(__name__)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from stele.format.deprecation import moved
 from stele.query.errors import QueryError
 from stele.query.postgres import casts, functions, syntax
 from stele.query.postgres.default_times import as_applied
@@ -61,6 +60,3 @@ def without_unfit_default(field: Field) -> Field:
     except QueryError:
         return field.with_default("")
     return field
-
-
-moved(__name__)

@@ -9,7 +9,6 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from stele.format.deprecation import moved
 from stele.query.errors import QueryInvalid
 from stele.query.syntax.checks import FieldPath, Place, Term, field_called, path_text, resolved
 from stele.query.syntax.schema import quoted
@@ -263,6 +262,3 @@ def _check_stem(condition: Condition) -> str:
     """A check's default name, as in PostgreSQL: `balance_check` for one field, else `check`."""
     fields = {each.path[0] for each in terms_of(condition) if each.path}
     return f"{fields.pop()[: NAME_LENGTH_MAX - len('_check99')]}_check" if len(fields) == 1 else "check"
-
-
-moved(__name__)

@@ -13,7 +13,6 @@ from stele.client.trust.policy import Guard
 from stele.common.observer import log_warning
 from stele.complete.claimed_rows import claim_of
 from stele.complete.recomputing import Case, check_repeatable, recompute
-from stele.format.deprecation import moved
 from stele.query.errors import QueryError
 from stele.verify.disclosure import hold_warnings
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
@@ -69,6 +68,3 @@ async def make_receipt(answering: Answering, asked: Asked, guard: Guard) -> byte
     for warning in hold_warnings(text):
         log_warning(warning)
     return text
-
-
-moved(__name__)
