@@ -17,8 +17,8 @@ from stele.verify.errors import Incomplete, Malformed, Mismatch
 from stele.verify.history import History
 from stele.verify.index_replay import Content
 from stele.verify.merkle import leaf_hash
-from stele.verify.state_map import StateRow
 from stele.verify.state_replay import StateReplay
+from stele.verify.state_rows import StateRow
 from stele.verify.store import Map
 
 Reread: TypeAlias = Callable[[int, int], Iterable[bytes]]

@@ -19,7 +19,7 @@ from stele.verify.errors import BrokenChain, Incomplete, InvalidProof, Malformed
 from stele.verify.evidence import Evidence, check_previous
 from stele.verify.merkle import leaf_hash
 from stele.verify.proof_shape import Entry, PlacedLeaf, ShownErasure, ShownRevision
-from stele.verify.state_map import StateRow
+from stele.verify.state_rows import StateRow
 
 _SALT_SIZE_BYTES = 32
 

@@ -7,50 +7,20 @@ other does.
 
 from __future__ import annotations
 
-from functools import lru_cache
 from hashlib import sha256
 from importlib import import_module
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 from msgspec import UnsetType
 
 from stele.verify import shape
 from stele.verify.errors import InvalidProof, Malformed
-from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX, TABLES_CACHED_MAX
+from stele.verify.limits import BUCKET_DEPTH_MAX, BUCKET_ROWS_MAX
+from stele.verify.state_rows import EMPTY, HASH_SIZE_BYTES, ROW_SIZE_BYTES, bucket_hash, parse_row
+from stele.verify.state_rows import StateRow as StateRow
+from stele.verify.state_rows import place_of as place_of
 
 _HASH_BITS: Final = 256
-_LEDGER_ID_SIZE_BYTES: Final = 16
-HASH_SIZE_BYTES: Final = 32
-ROW_SIZE_BYTES: Final = 80
-EMPTY: Final = bytes(HASH_SIZE_BYTES)
-
-
-class StateRow(NamedTuple):
-    """A key's newest revision: its version, its block, and the hash of its leaf.
-
-    It may be a delete.
-    """
-
-    version: int
-    seq: int
-    leaf_hash: bytes
-
-
-def place_of(ledger_id: str, table_id: str, key: str) -> bytes:
-    """The hash by which the map sorts a key.
-
-    `ledger_id` is 32 hex digits, `table_id` as in leaves ("name@seq"). Raises Malformed.
-    """
-    try:
-        return sha256(_place_prefix(ledger_id, table_id) + key.encode()).digest()
-    except UnicodeEncodeError:
-        raise Malformed("table id or key: text with a lone surrogate") from None
-
-
-@lru_cache(TABLES_CACHED_MAX)
-def _place_prefix(ledger_id: str, table_id: str) -> bytes:
-    ledger, table = shape.decode_hex(ledger_id, _LEDGER_ID_SIZE_BYTES, "ledger id"), table_id.encode()
-    return b"\x04" + ledger + len(table).to_bytes(4, "big") + table
 
 
 def verify_state(proof: object, place: bytes, state_root: bytes) -> StateRow | None:
@@ -106,10 +76,6 @@ def _find(rows: bytes, place: bytes, path: int, depth: int) -> StateRow | None:
     return found
 
 
-def parse_row(row: bytes) -> StateRow:
-    return StateRow(int.from_bytes(row[32:40], "big"), int.from_bytes(row[40:48], "big"), row[48:])
-
-
 def _siblings(proof: shape.StateProof, depth: int) -> bytes:
     """All siblings, concatenated, from the depth of the bucket up, three per level."""
     shown = shape.decode_base64(proof.siblings, "state proof: siblings")
@@ -142,11 +108,6 @@ def _expect_siblings(shown: bytes, count: int) -> None:
     # Omitting them is mandatory, so that a proof has only one form. No real hash is all zeros.
     if EMPTY in shown:
         raise Malformed("state proof: siblings", expected="none that has no rows", found="zeros")
-
-
-def bucket_hash(rows: bytes, depth: int) -> bytes:
-    """The hash of a bucket at this depth; a node without rows is all zeros."""
-    return sha256(bytes([2, depth // 2]) + rows).digest() if rows else EMPTY
 
 
 def _check_root(node: bytes, path: int, siblings: bytes, state_root: bytes) -> None:

@@ -15,7 +15,7 @@ from stele.verify.limits import (
     WAITING_CHANGES_MAX,
     WAITING_CHANGES_MIN,
 )
-from stele.verify.state_map import HASH_SIZE_BYTES, ROW_SIZE_BYTES, StateRow, parse_row, place_of
+from stele.verify.state_rows import HASH_SIZE_BYTES, ROW_SIZE_BYTES, StateRow, parse_row, place_of
 from stele.verify.state_tree import (
     NO_VERSION,
     Batches,

@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 import msgspec
 
 from stele.verify.limits import BUCKET_ROWS_MAX
-from stele.verify.state_map import EMPTY, HASH_SIZE_BYTES, ROW_SIZE_BYTES, bucket_hash
+from stele.verify.state_rows import EMPTY, HASH_SIZE_BYTES, ROW_SIZE_BYTES, bucket_hash
 from stele.verify.store import StateDamaged, Store
 
 NO_VERSION: Final = b"\xff" * 16
