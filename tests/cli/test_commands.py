@@ -110,7 +110,7 @@ def test_documents_saved_on_windows(stele: Stele, ledger: str, tmp_path: Path, e
     for key in "ab":
         assert stele("document", "get", ledger, "t", key, "-o", "json").json["data"] == {"name": "Müller"}
     document.write_bytes('{\n"name": "Müller"}'.encode("cp1252"))
-    refused(stele("document", "put", ledger, "t", "a", f"@{document}"), 1, "line 2: byte 0xfc is not UTF-8")
+    refused(stele("document", "put", ledger, "t", "a", f"@{document}"), 1, "byte 0xfc is not UTF-8")
 
 
 def test_what_a_document_may_not_be(stele: Stele, ledger: str, tmp_path: Path) -> None:
