@@ -18,6 +18,7 @@ from stele.query.values.needles import Needle
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, Layout, layout_of
 from stele.rules.references import References
+from stele.rules.table import TableEntry
 from stele.wire.ledgers import Move, has_left
 from storage import keys, limits, rows
 from storage.database.disk import Cursor, Disk, FrozenRows
@@ -91,7 +92,7 @@ class IndexPage(NamedTuple):
 
 
 class TableInfo(NamedTuple):
-    """A table as of a view.
+    """A table and its catalogue entry as of a view.
 
     `last_seq` is the newest block that touched it, and `documents` the number of its documents; both are as
     of now.
@@ -100,12 +101,17 @@ class TableInfo(NamedTuple):
     name: str
     id: str
     created_seq: int
-    state: Literal["active", "dropped"]
+    entry: TableEntry
     last_seq: int
     documents: int = 0
-    declaration: Declaration | None = None
-    write_once_seq: int | None = None
-    is_system: bool = False
+
+    @property
+    def state(self) -> Literal["active", "dropped"]:
+        return self.entry.state
+
+    @property
+    def declaration(self) -> Declaration | None:
+        return self.entry.declaration
 
 
 class SchemaStamp(NamedTuple):
@@ -194,11 +200,7 @@ class View:
         state = self._as_declared(name)
         if state is None:
             return None
-        shown: Literal["active", "dropped"] = "active" if state.active else "dropped"
-        use, entry = self.use_of(name, state.number), state.entry
-        return TableInfo(
-            name, state.id, state.number, shown, *use, entry.declaration, entry.write_once_seq, entry.system
-        )
+        return TableInfo(name, state.id, state.number, state.entry, *self.use_of(name, state.number))
 
     def declaration(self, name: str) -> Declaration | None:
         """A table's declaration at the view's block; None if it has none, or is unknown."""

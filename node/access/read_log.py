@@ -72,7 +72,7 @@ class ReadLog:
         if self._store is None or ledger not in self._store.machine.ledgers:
             return False
         found = self._store.view(ledger).table(name)
-        return found is not None and not system_kind(name, found.is_system and table in (name, found.id))
+        return found is not None and not system_kind(name, found.entry.system and table in (name, found.id))
 
     async def append(self, lines: bytes) -> None:
         """Return once the operating system has the lines. Raises Problem (read-log-failed)."""

@@ -30,7 +30,7 @@ from stele.rules.index_layout import Document as Members
 from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
 from stele.rules.redeclaration import dropped_columns
-from stele.rules.table import IndexDefinition, TableEntry
+from stele.rules.table import IndexDefinition
 from stele.rules.writes import check_revision
 from storage.commands import Operation, SignedOperation, Transact
 from storage.errors import TableDropped, TableUnknown
@@ -385,10 +385,9 @@ class Transaction:
     def check_write_once(self, table: str, key: str, document: bytes | None) -> None:
         """Raise RuleBroken if the table is write-once, and the commit would refuse this write."""
         found = self._view.table(table)
-        if found is not None and found.write_once_seq is not None:
-            entry = TableEntry(table, "active", write_once_seq=found.write_once_seq)
+        if found is not None and found.entry.write_once_seq is not None:
             is_first = key not in self._writes.get(table, {}) and self._view.get(table, key) is None
-            check_revision(entry, "delete" if document is None else "put", key, b"", is_first=is_first)
+            check_revision(found.entry, "delete" if document is None else "put", key, b"", is_first=is_first)
 
     def is_key_taken(self, table: str, key: str) -> bool:
         """Whether the key is that of an erased document in a referenced table, and so not free for INSERT."""
@@ -592,7 +591,7 @@ class Transaction:
         if found.state == "dropped":
             raise TableDropped(table)
         self._declarations[table] = found.declaration
-        if found.write_once_seq is not None:
+        if found.entry.write_once_seq is not None:
             self._write_once.add(table)
         return found.id
 

@@ -57,7 +57,7 @@ class Authors:
         self._journal = journal
         self._view = view
         table = view.table(CONTEXTS_TABLE)
-        self._contexts_id = table.id if table is not None and table.is_system else ""
+        self._contexts_id = table.id if table is not None and table.entry.system else ""
         self._leaves = PlacedLeaves()
         self._principals: dict[int, str] = {}
         self._information_left_bytes = INFORMATION_SIZE_BYTES_MAX

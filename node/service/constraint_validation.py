@@ -84,21 +84,16 @@ class Validation:
     """
 
     def __init__(
-        self,
-        view: View,
-        table: str,
-        before: Declaration | None,
-        wanted: Declaration | None,
-        dropped: View | None = None,
+        self, view: View, before: Declaration | None, entry: TableEntry, dropped: View | None = None
     ) -> None:
-        """Prepare to check a change of the table's declaration from `before` to `wanted`.
+        """Prepare to check a change of a table's declaration from `before` to that of `entry`.
 
         For a dropped table, `dropped` is the last view that has the table. Only its references are checked.
         """
-        self._table = table
-        self._wanted = wanted
+        self._table = table = entry.name
+        self._wanted = wanted = entry.declaration
         unproven = _unproven(before, wanted or Declaration())
-        self._entry = TableEntry(table, "active", declaration=unproven)
+        self._entry = replace(entry, declaration=unproven)
         self.targets = new_targets(before, wanted)
         """The tables that the new declaration adds references to.
 

@@ -24,6 +24,7 @@ from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.query.errors import QueryError
 from stele.rules.declaration import Declaration
+from stele.rules.table import TableEntry
 from storage.commands import DeclareTable
 from storage.errors import LedgerImporting, TableDropped, TableUnknown
 from storage.outcomes import Committed, Outcome, Refused
@@ -75,10 +76,10 @@ class Declaring:
                 wanted = resolved(view, table, alter(info.declaration))
             except QueryError as error:
                 raise Problem("query-invalid", str(error)) from error
-            is_write_once = info.write_once_seq is not None if write_once is None else write_once
-            if (wanted, is_write_once) == (info.declaration, info.write_once_seq is not None):
+            is_write_once = info.entry.write_once_seq is not None if write_once is None else write_once
+            if (wanted, is_write_once) == (info.declaration, info.entry.write_once_seq is not None):
                 return view.seq
-            check_targets(view, sender.principal, table, info.declaration, wanted)
+            check_targets(view, sender.principal, info.declaration, replace(info.entry, declaration=wanted))
             origin = self.writer.origin(tx, at_us, sender.principal.name, ledger_id)
             command = DeclareTable(
                 ledger, table, *origin, info.id, wanted, is_write_once, info.declaration, None
@@ -86,8 +87,9 @@ class Declaring:
             if _without_defaults(tested or wanted) == _without_defaults(info.declaration):
                 outcome = await self.writer.committer.submit(command)
             else:
+                entry = replace(info.entry, declaration=tested or wanted)
                 with _explained(sender, ledger, table):
-                    outcome = await self._check_and_commit(sender, command, tested or wanted, deadline_s)
+                    outcome = await self._check_and_commit(sender, command, entry, deadline_s)
             if not (isinstance(outcome, Refused) and outcome.reason == "condition-failed"):
                 done = self.writer.accepted(command, outcome)
                 return done.seq if isinstance(done, Committed) else self.writer.store.view(ledger).seq
@@ -107,14 +109,14 @@ class Declaring:
         return view, info
 
     async def _check_and_commit(
-        self, sender: Sender, command: DeclareTable, tested: Declaration | None, deadline_s: float
+        self, sender: Sender, command: DeclareTable, tested: TableEntry, deadline_s: float
     ) -> Outcome:
         ledger, table = command.ledger, command.table
         view = self.writer.store.view(ledger)
         indexes = _unique_numbers(view, table)
-        subject = command.ledger_id, command.table_id, command.replaced, tested, indexes
+        subject = command.ledger_id, command.table_id, command.replaced, tested.declaration, indexes
         validation = self._unfinished.pop(subject, None)
-        validation = validation or Validation(view, table, command.replaced, tested)
+        validation = validation or Validation(view, command.replaced, tested)
         try:
             async with sender.unless_gone():
                 await self._validate(validation, command, deadline_s)

@@ -36,18 +36,16 @@ def resolved(view: View, table: str, declaration: Declaration | None) -> Declara
     return replace(declaration, references=tuple(map(exact, declaration.references)))
 
 
-def check_targets(
-    view: View, principal: Principal, table: str, before: Declaration | None, wanted: Declaration | None
-) -> None:
-    """Check the foreign keys of the table declaration `wanted`.
+def check_targets(view: View, principal: Principal, before: Declaration | None, wanted: TableEntry) -> None:
+    """Check the foreign keys of a table that is to get the entry `wanted`.
 
     Raises Problem if a foreign key is invalid, or is new and refers to a table that `principal` may not read.
     """
-    for each in references_of(wanted):
-        if each.table != table and each not in references_of(before):
+    for each in references_of(wanted.declaration):
+        if each.table != wanted.name and each not in references_of(before):
             require(principal, "read", view.ledger, each.table)
     try:
-        view.references.check_entry(TableEntry(table, "active", declaration=wanted))
+        view.references.check_entry(wanted)
     except RuleBroken as error:
         raise concealed(Problem(error.code, str(error))) from error
 

@@ -69,7 +69,7 @@ class SchemaChanges:
 
     def _compare(self, view: View, change: CreateTable, is_postgres: bool) -> None:
         if (info := view.table(change.table)) is not None:
-            write_once = info.write_once_seq is not None
+            write_once = info.entry.write_once_seq is not None
             self.warnings += creation_warnings(change, info.declaration, write_once, is_postgres=is_postgres)
 
     async def _define_all(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaSteps) -> Defined:
@@ -122,7 +122,7 @@ class SchemaChanges:
     async def _redeclare(self, sender: Sender, ledger: str, ledger_id: bytes, step: Redeclare) -> int:
         store, table = self.views.store, step.table
         info, approvals = store.view(ledger).table(table), store.table_rules(ledger, table).approvals
-        if (info and info.write_once_seq is not None) or (approvals and approvals.rules):
+        if (info and info.entry.write_once_seq is not None) or (approvals and approvals.rules):
             step = step.protecting()
         try:
             return await self.declaring.declare(

@@ -73,6 +73,7 @@ from stele.query.syntax.schema import Table
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.declaration import Declaration
 from stele.rules.system import CONTEXTS_TABLE
+from stele.rules.table import TableEntry
 from storage.errors import BlockUnknown, TableUnknown
 from storage.index.reading import IndexInfo, IndexRange
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry
@@ -567,7 +568,7 @@ class StatementReads:
         changes = await self._journal(past)
         view, extent = changes.view, changes.extent
         tables, contexts = [*changes.tables], view.table(CONTEXTS_TABLE)
-        if contexts is not None and contexts.is_system and self._may_read(CONTEXTS_TABLE):
+        if contexts is not None and contexts.entry.system and self._may_read(CONTEXTS_TABLE):
             tables.append(contexts.id)
         journal = self.views.store.journal(view.ledger)
         return sum(journal.erased_sides(each, extent.first_seq, extent.last_seq) for each in tables)
@@ -768,7 +769,7 @@ def _place(after: str) -> RevisionPlace | None:
 
 
 def former_tables_of(view: View) -> Iterator[TableInfo]:
-    """Dropped tables whose names other tables have taken."""
+    """Dropped tables whose names other tables have taken, without their definitions."""
     now = {table.name: table.id for table in tables_of(view, with_system=True)}
     after = None
     while True:
@@ -777,7 +778,7 @@ def former_tables_of(view: View) -> Iterator[TableInfo]:
             entry = _decode_entry(each.payload)
             created = make_table_id(each.key, each.seq)
             if entry.state == "active" and entry.created_seq is None and now[each.key] != created:
-                yield TableInfo(each.key, created, each.seq, "dropped", each.seq)
+                yield TableInfo(each.key, created, each.seq, TableEntry(each.key, "dropped"), each.seq)
         after = page.after
         if after is None:
             return
@@ -811,6 +812,6 @@ def _described(view: View, table: TableInfo) -> bytes:
     }
     if table.declaration is not None:
         described |= {"definitions": definitions_of(table.declaration), "closed": table.declaration.closed}
-    if table.write_once_seq is not None:
-        described["writeOnceSeq"] = table.write_once_seq
+    if table.entry.write_once_seq is not None:
+        described["writeOnceSeq"] = table.entry.write_once_seq
     return encode(described)

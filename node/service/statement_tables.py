@@ -156,7 +156,7 @@ def _forms(view: View, info: TableInfo) -> _Forms:
     table = replace(
         table,
         is_beside_source=view.table(SOURCE_TABLE) is not None,
-        write_once=info.write_once_seq is not None,
+        write_once=info.entry.write_once_seq is not None,
     )
     return _Forms(
         info.created_seq,
@@ -178,4 +178,4 @@ def tables_of(view: View, start: str = "", *, with_system: bool = False) -> Iter
     after: str | None = start
     while after is not None:
         tables, after = view.tables(after)
-        yield from [each for each in tables if with_system or not each.is_system]
+        yield from [each for each in tables if with_system or not each.entry.system]

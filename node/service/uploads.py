@@ -336,7 +336,7 @@ class Uploads:
         table = owner.view.table(name)
         if table is None or table.state != "active":
             raise TableDropped(name)
-        if table.is_system:
+        if table.entry.system:
             raise Problem("rule-refused", f"table {name!r} is a system table, which only the cluster writes")
         approvals = owner.store.table_rules(owner.view.ledger, name).approvals
         if approvals is not None and any(rule.operation == "put" for rule in approvals.rules):
@@ -354,7 +354,7 @@ class Uploads:
 
     def _check_write_once(self, owner: Owner) -> None:
         table = owner.view.table(table_name(owner.table_id))
-        if table is None or table.write_once_seq is None:
+        if table is None or table.entry.write_once_seq is None:
             return
         if owner.view.get(table.name, owner.key) is not None:
             detail = (

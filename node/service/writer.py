@@ -34,6 +34,7 @@ from stele.format.names import table_name
 from stele.rules.declaration import Declaration
 from stele.rules.references import references_of
 from stele.rules.system import CONTEXTS_TABLE
+from stele.rules.table import TableEntry
 from storage.apply.machine import LedgerAct
 from storage.commands import (
     Command,
@@ -340,7 +341,8 @@ class Writer:
                 view = self.store.view(command.ledger)
                 wanted = resolved(view, command.table, command.declaration)
                 if (found := view.table(command.table)) is None or found.state == "dropped":
-                    check_targets(view, principal, command.table, None, wanted)
+                    created = TableEntry(command.table, "active", declaration=wanted)
+                    check_targets(view, principal, None, created)
                 command = replace(command, declaration=wanted)
         return await self._unless_abandoned(self.committer.submit, command)
 
@@ -352,9 +354,10 @@ class Writer:
         is_dropped = info is not None and (info.id, info.state) == (command.table_id, "dropped")
         if not (info and is_dropped and references_of(info.declaration)):
             return await self._unless_abandoned(self.committer.submit, command)
-        check_targets(view, principal, table, None, info.declaration)
+        restored = replace(info.entry, state="active")
+        check_targets(view, principal, None, restored)
         last = self.store.view(ledger, self.store.dropped_seq(ledger, table) - 1)
-        validation = Validation(view, table, None, info.declaration, last)
+        validation = Validation(view, None, restored, last)
 
         async def validate() -> None:
             while not validation.is_done(self.store.view(ledger)):
@@ -389,7 +392,7 @@ class Writer:
             return
         if outcome.reason in ("table-exists", "write-once"):
             taken = self.store.view(ledger).table(table)
-            is_for_good = outcome.reason == "write-once" or (taken is not None and taken.write_once_seq)
+            is_for_good = outcome.reason == "write-once" or (taken is not None and taken.entry.write_once_seq)
             advice = (
                 "it is write-once, so use another ledger"
                 if is_for_good

@@ -116,7 +116,7 @@ async def get_inventory(call: Call, query: ViewQuery, views: Views, writer: Writ
     async with views.reads.slice():
         tables = [
             StoredTable(
-                each.id, each.is_system, may("read", ledger, each.name), may("erase", ledger, each.name)
+                each.id, each.entry.system, may("read", ledger, each.name), may("erase", ledger, each.name)
             )
             for each in (*former_tables_of(view), *tables_of(view, with_system=True))
         ]
@@ -148,7 +148,7 @@ async def list_stored_revisions(
     async with views.reads.slice():
         page = view.revisions(table, 0, _start(query), query.limit, key=query.key or None)
         contexts = view.table(CONTEXTS_TABLE)
-        has_contexts = contexts is not None and contexts.is_system and name != CONTEXTS_TABLE
+        has_contexts = contexts is not None and contexts.entry.system and name != CONTEXTS_TABLE
         revisions = [
             _stored(view, each, has_contexts=has_contexts)
             for each in page.revisions

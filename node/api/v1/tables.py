@@ -112,7 +112,7 @@ async def put_table(
         declaration = resolved(writer.store.view(ledger), name, declaration)
         if declaration is not None and settings.like is UNSET:
             declaration = merged(declaration, found.declaration)
-        if found.declaration != declaration or (write_once and found.write_once_seq is None):
+        if found.declaration != declaration or (write_once and found.entry.write_once_seq is None):
             detail = f"table {name!r} exists with another declaration: change it with ALTER TABLE or PATCH"
             raise Problem("condition-failed", detail)
     sender = HttpSender(call, writer, gate.check)
@@ -273,5 +273,5 @@ def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> w
         read_seq=read_seq,
         declaration=info.declaration,
         definitions=None if info.declaration is None else definitions_of(info.declaration),
-        write_once_seq=info.write_once_seq,
+        write_once_seq=info.entry.write_once_seq,
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from storage import limits
 from storage.commands import DropLedger, Import, SetLedger, UndropTable, UndropWithIndexes
@@ -27,10 +27,11 @@ def test_an_undropped_table_goes_on_as_it_was(driver: Driver) -> None:
     dropped_seq = committed(driver.one(driver.drop_table("cars"))).seq
     assert refused(driver.one(undrop(driver, "cars@99"))).reason == "table-exists"
     assert refused(driver.one(undrop(driver, "boats@1"))).reason == "table-unknown"
-    committed(driver.one(undrop(driver, table.id)))
+    undropped_seq = committed(driver.one(undrop(driver, table.id))).seq
+    entry = replace(table.entry, created_seq=table.created_seq, undropped_seq=undropped_seq)
     for _ in range(2):
         view = driver.store.view(LEDGER)
-        assert view.table("cars") == table._replace(last_seq=table.last_seq)
+        assert view.table("cars") == table._replace(entry=entry)
         assert [each.payload for each in view.scan("cars").revisions] == [b'{"n":1}']
         with pytest.raises(TableDropped):
             driver.store.view(LEDGER, dropped_seq).scan("cars")
