@@ -66,7 +66,7 @@ def check_definition(principal: Principal, ledger: str, change: Definition) -> N
 def _created(open_: Open) -> list[Table]:
     """The tables that a transaction creates at its commit."""
     changes = [each for _, each in open_.definitions if isinstance(each, CreateTable)]
-    return [Table(each.table, declaration=each.declaration) for each in changes]
+    return [Table.new(each.table, each.declaration) for each in changes]
 
 
 def _newest_table(view: View, open_: Open, name: str) -> tuple[str | None, bool]:

@@ -138,18 +138,14 @@ def sources_of(
     statement: str, tables: Sequence[Table], codec_name: CodecName, postgres: Postgres | None = None
 ) -> Sources:
     """Find where a statement reads historical data, as with AS OF or `history()`. Raises REFUSED."""
-    names = [each.name for each in tables if each.may_read and not each.is_dropped]
-    dropped = [each.name for each in tables if each.may_read and each.is_dropped]
     if postgres is not None:
         from stele.query.postgres.statement import past_sources as postgres_sources
 
         return postgres_sources(
-            statement,
-            names,
-            parameter_types=postgres.parameter_types,
-            time_zone=postgres.time_zone,
-            dropped=dropped,
+            statement, tables, parameter_types=postgres.parameter_types, time_zone=postgres.time_zone
         )
+    names = [each.name for each in tables if each.may_read and not each.is_dropped]
+    dropped = [each.name for each in tables if each.may_read and each.is_dropped]
     return past_sources(statement, names, codec_named(codec_name).literals, dropped=dropped)
 
 
@@ -234,7 +230,8 @@ def execute(
             context.warn(warning)
     if planned.ignored is not None:
         existing = next(each for each in tables if each.name == planned.ignored.table)
-        for warning in creation_warnings(planned.ignored, existing.declaration, existing.write_once):
+        write_once = existing.entry.write_once_seq is not None
+        for warning in creation_warnings(planned.ignored, existing.declaration, write_once):
             context.warn(warning)
     is_limited = ask.refuses_scans or planned.changes is not None or ask.codec == "ion"
     prefers_speed = ask.prefers_speed and not ask.strict  # A join that scans can meet documents that fail.

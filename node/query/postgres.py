@@ -41,13 +41,10 @@ def prepare_postgres(
 
     planned = plan(
         statement,
-        [each.name for each in tables if each.may_read and not each.is_dropped],
-        [each.name for each in tables if each.may_write and not each.is_dropped],
-        {each.name: each.indexes for each in tables},
+        tables,
         parameter_types=postgres.parameter_types,
         time_zone=postgres.time_zone,
-        dropped=[each.name for each in tables if each.may_read and each.is_dropped],
-        declarations={each.name: each.declaration for each in tables} | dict(former),
+        former=former,
     )
     columns = tuple(
         [Column(name, *Type(kind, modifier).described) for name, kind, modifier in planned.columns]

@@ -169,7 +169,7 @@ class Tables(dict[str | Past, Documents]):
         )
 
     def _documents(self, wanted: Scan, size: int = 0, *, is_counted: bool = False) -> Documents:
-        schema = self._schemas.get(wanted.table) or Table(wanted.table)
+        schema = self._schemas.get(wanted.table) or Table.new(wanted.table)
         indexes = _Indexes(schema, self._ask, wanted.past)
         tables: dict[Projection | None, Documents] = {}
 

@@ -17,6 +17,7 @@ from stele.query.syntax.schema import Index, Table
 from stele.query.syntax.tokens import may_read_past
 from stele.query.values.names import fold
 from stele.rules.contexts import SOURCE_TABLE
+from stele.rules.table import TableEntry
 from storage.index.reading import HeldIndex, IndexInfo
 from storage.view import SchemaStamp, TableInfo, View
 
@@ -152,17 +153,30 @@ def _held_schema(view: View) -> _Schema:
 def _forms(view: View, info: TableInfo) -> _Forms:
     ready = view.hold_indexes(info.name) if info.state == "active" else []
     indexes = tuple([_with_contents(view, info.name, each) for each in ready])
-    table = Table(info.name, indexes, is_dropped=info.state == "dropped", declaration=info.declaration)
-    table = replace(
-        table,
-        is_beside_source=view.table(SOURCE_TABLE) is not None,
-        write_once=info.entry.write_once_seq is not None,
-    )
+    table = Table(_for_statements(info.entry), indexes, is_beside_source=view.table(SOURCE_TABLE) is not None)
     return _Forms(
         info.created_seq,
         table,
         replace(table, indexes=tuple([replace(each, is_watched=True) for each in indexes])),
         replace(table, indexes=tuple([replace(each, is_watched=True, contents=None) for each in indexes])),
+    )
+
+
+def _for_statements(entry: TableEntry) -> TableEntry:
+    """The entry without the members that no plan uses. They can be large, and each statement would send them.
+
+    The commit enforces holds, retention and approvals, and `Table.indexes` has the indexes that are ready.
+    """
+    return replace(
+        entry,
+        created_seq=None,
+        undropped_seq=None,
+        indexes=(),
+        retention=None,
+        approvals=None,
+        holds=(),
+        released_by=(),
+        released_in=None,
     )
 
 

@@ -16,6 +16,7 @@ from stele.query.plan.past import History, Past
 from stele.query.syntax.schema import Index
 from stele.query.syntax.schema import Table as Schema
 from stele.rules.index_layout import Document, key_of, layout_of
+from stele.rules.table import TableEntry
 from storage.index.definition import surveyed
 from storage.index.survey import Survey
 
@@ -47,17 +48,19 @@ class Indexed:
         """Earlier revisions of each table."""
 
     @property
-    def tables(self) -> reading.Tables:
-        found = [
+    def schemas(self) -> list[Schema]:
+        return [
             Schema(
-                name,
+                TableEntry(name, "active", declaration=self._declaration),
                 tuple(self.indexes.get(name, ())),
                 documents=self.sizes[name],
-                declaration=self._declaration,
             )
             for name in self._tables
         ]
-        return reading.Tables(found, lambda wanted: [*map(self._page, wanted)], self._values)
+
+    @property
+    def tables(self) -> reading.Tables:
+        return reading.Tables(self.schemas, lambda wanted: [*map(self._page, wanted)], self._values)
 
     def revisions(self, past: Past) -> list[tuple[str, Any]]:
         """What a query sees of the past, as values."""

@@ -37,13 +37,12 @@ SUM = str(0.1 + 0.2 + 0.3)
     ],
 )
 def test_an_index_does_not_change_the_result(text, expected, indexes):
-    tables = Indexed({"m": DOCUMENTS}, indexes, declaration=DECLARED).tables
-    made = plan(text, ["m"], indexes=indexes, declarations={"m": DECLARED})
-    assert [*made.rows(tables)] == [expected]
+    node = Indexed({"m": DOCUMENTS}, indexes, declaration=DECLARED)
+    assert [*plan(text, node.schemas).rows(node.tables)] == [expected]
 
 
 @pytest.mark.parametrize("indexes", [{}, {"m": [Index("by_g", ("g",))]}])
 def test_the_matches_of_one_row_of_a_join_are_in_key_order(indexes):
     text = f"SELECT string_agg(b.s, '') FROM m a JOIN m b ON b.{RANGE} WHERE a.g = 9"
-    tables = Indexed({"m": DOCUMENTS}, indexes, declaration=DECLARED).tables
-    assert [*plan(text, ["m"], indexes=indexes, declarations={"m": DECLARED}).rows(tables)] == [["cab"]]
+    node = Indexed({"m": DOCUMENTS}, indexes, declaration=DECLARED)
+    assert [*plan(text, node.schemas).rows(node.tables)] == [["cab"]]

@@ -91,7 +91,7 @@ def verdicts(connection, seed, count):
         for row in rows:
             copy.write_row(row)
     readers = {each.name: text_forms.reader(of_field(each)) for each in declaration.fields}
-    rules = Constraints(Table("x", declaration=declaration), ())
+    rules = Constraints(Table.new("x", declaration), ())
     typed = [
         {name: text if text is None else readers[name](text) for name, text in zip(COLUMNS, row, strict=True)}
         for row in rows

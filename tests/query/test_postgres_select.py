@@ -3,13 +3,14 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from stele.query.errors import QueryError
 from stele.query.postgres.statement import plan
 from stele.query.postgres.tokens import may_change, without_literals
 from stele.query.postgres.types import OIDS
 from stele.query.syntax.declarations import parse_declaration
-from stele.query.syntax.schema import Index
+from stele.query.syntax.schema import Index, Table
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.query.indexed import Indexed
 
@@ -28,8 +29,9 @@ INDEXES = {"t": [Index("by_name", ("name",))], "u": []}
 
 
 def planned(text, **options):
-    declarations = dict.fromkeys([*ROWS, "history(t)", "t AS OF SEQ $1"], DECLARATION)
-    return plan(text, [*ROWS], None, INDEXES, declarations=declarations, **options)
+    tables = [replace(Table.new(name, DECLARATION), indexes=tuple(INDEXES[name])) for name in ROWS]
+    former = dict.fromkeys(["history(t)", "t AS OF SEQ $1"], DECLARATION)
+    return plan(text, tables, former=former, **options)
 
 
 def ledger():
@@ -103,7 +105,7 @@ def test_a_condition_on_a_key_or_an_index_reads_only_its_rows(condition, paramet
 
 def test_a_table_without_declared_fields_has_a_key_and_data():
     node = Indexed({"d": {"a": {"x": 1}, "b": {"x": 2}}}, {})
-    found = plan("SELECT *, data->>'x' AS x FROM d WHERE key = $1", ["d"])
+    found = plan("SELECT *, data->>'x' AS x FROM d WHERE key = $1", [Table.new("d")])
     assert [each[:2] for each in found.columns] == [("key", "text"), ("data", "jsonb"), ("x", "text")]
     assert [*found.rows(node.tables, ["b"])] == [["b", '{"x": 2}', "2"]]
     assert node.documents_read == 1
@@ -133,7 +135,7 @@ def test_a_revision_that_does_not_fit_the_declaration_is_an_error():
 
 def test_a_table_that_may_only_be_written_is_not_readable():
     with pytest.raises(QueryError) as raised:
-        plan("SELECT * FROM t", [], ["t"])
+        plan("SELECT * FROM t", [replace(Table.new("t"), may_read=False)])
     assert raised.value.sqlstate == "42501"
 
 

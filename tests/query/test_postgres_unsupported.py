@@ -7,6 +7,7 @@ import pytest
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.query.errors import QueryError
 from stele.query.postgres.statement import plan
+from stele.query.syntax.schema import Table
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 VALID = [
@@ -33,7 +34,7 @@ VALID = [
 
 def sqlstate(text):
     with pytest.raises(QueryError) as raised:
-        plan(text, ["t"])
+        plan(text, [Table.new("t")])
     return raised.value.sqlstate
 
 
@@ -52,4 +53,7 @@ def test_mistakes_keep_their_codes():
 
 
 def test_a_table_may_have_the_name_of_a_view_that_the_catalogue_lacks():
-    assert [each.name for each in plan("SELECT * FROM pg_stats", ["pg_stats"]).columns] == ["key", "data"]
+    assert [each.name for each in plan("SELECT * FROM pg_stats", [Table.new("pg_stats")]).columns] == [
+        "key",
+        "data",
+    ]

@@ -121,6 +121,6 @@ def test_an_index_of_times_answers_in_any_zone(condition, keys, read_max):
     rows = {key: {"id": key, "instant": time, "clock": time} for key, time in times.items()}
     node = Indexed({"t": rows}, indexes, declaration=declaration)
     text = f"SELECT id FROM t WHERE {condition}"
-    planned = plan(text, ["t"], None, indexes, time_zone="America/New_York", declarations={"t": declaration})
+    planned = plan(text, node.schemas, time_zone="America/New_York")
     assert [key for (key,) in planned.rows(node.tables, ["2026-01-10 22:00"])] == keys
     assert node.documents_read <= read_max

@@ -18,13 +18,16 @@ from stele.query.syntax.schema import Index, Table
 from stele.rules.declaration import Field
 from stele.rules.differences import removal_warnings
 from stele.rules.redeclaration import merged
+from stele.rules.table import TableEntry
 from tests.query.generated_tables import generated_table
 
 
 def created(text, is_postgres=True):
     table, *indexes = definition(text, [])[0].steps if is_postgres else [parse(text).tree.change]
     ready = tuple(Index(each.name, each.fields, each.unique) for each in indexes)
-    return Table(table.table, ready, declaration=table.declaration, write_once=table.write_once)
+    since_seq = 1 if table.write_once else None
+    entry = TableEntry(table.table, "active", declaration=table.declaration, write_once_seq=since_seq)
+    return Table(entry, ready)
 
 
 @pytest.mark.system
@@ -48,8 +51,9 @@ def test_repeated_definitions_change_nothing_and_never_warn(is_postgres, count):
             ignored, change = (parse(each).tree.change for each in (made.statement, additions))
             assert altered(stored, change) == stored, made
             assert not alteration_warnings(change, stored, stored), made
-        assert not creation_warnings(ignored, stored, table.write_once, is_postgres=is_postgres), made
-        assert creation_warnings(ignored, wider, table.write_once, is_postgres=is_postgres), made
+        write_once = table.entry.write_once_seq is not None
+        assert not creation_warnings(ignored, stored, write_once, is_postgres=is_postgres), made
+        assert creation_warnings(ignored, wider, write_once, is_postgres=is_postgres), made
 
 
 def test_notes_end_with_their_constraints():

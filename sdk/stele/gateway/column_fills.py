@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from stele.client.errors import NotFound, SteleError
 from stele.client.queries.postgres import Part, Statement, sqlstate_of
-from stele.client.schema.effects import postgres_effects
+from stele.client.schema.effects import entry_of, postgres_effects
 from stele.gateway.backfill import Backfill, check_updatable, defaults_of, pages_of
 from stele.gateway.errors import NOT_SUPPORTED, Refusal, refusal_of
 from stele.gateway.session import Session
@@ -29,7 +29,6 @@ from stele.rules.declaration import Check, Declaration, Field
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.references import References
-from stele.rules.table import TableEntry
 from stele.wire.ledgers import TableInfo
 from stele.wire.postgres import command_tag
 
@@ -160,9 +159,7 @@ async def _check_rows(
                 raise Refusal(sqlstate, detail, n=error.rule) from error
             if used == names:  # All rows are alike.
                 break
-    entries = {
-        name: TableEntry(name, "active", declaration=each.declaration) for name, each in tables.items()
-    }
+    entries = {name: entry_of(each) for name, each in tables.items()}
     put = References(entries.values(), is_whole=False).referring(
         replace(entries[table], declaration=after), "", next(values)
     )

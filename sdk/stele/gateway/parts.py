@@ -10,6 +10,7 @@ from itertools import pairwise
 
 from stele.client.errors import counted
 from stele.client.queries.postgres import Statement
+from stele.client.schema.effects import entry_of
 from stele.gateway.errors import Refusal
 from stele.gateway.settings import COMMIT_IN_PARTS
 from stele.query.postgres import arrays
@@ -169,7 +170,7 @@ def _parts_of_arrays(insert: Statement) -> list[Statement]:
 def check_keys_differ(parts: Sequence[Statement], conflict: OnConflict, table: TableInfo) -> None:
     """Raise Refusal if two rows of a split upsert have equal values in the columns of its ON CONFLICT."""
     indexes = tuple([Index(each.name, tuple(each.fields), each.unique) for each in table.indexes])
-    uniques = uniques_of(Table(table.name, indexes, declaration=table.declaration))
+    uniques = uniques_of(Table(entry_of(table), indexes))
     named = [each for each in uniques if conflict.constraint and each.name == conflict.constraint.text]
     unique = named[0] if named else Unique("", tuple([each.text for each in conflict.columns]))
     seen: set[object] = set()

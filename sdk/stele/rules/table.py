@@ -43,7 +43,7 @@ class IndexDefinition(msgspec.Struct, frozen=True, omit_defaults=True):
         return self.roots is not None
 
 
-class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True):
+class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
     """A table's document in the catalogue; its key is the name. A dropped table keeps its retention."""
 
     name: str

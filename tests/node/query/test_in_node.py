@@ -19,15 +19,17 @@ from node.service.query_workers import QueryWorkers
 from stele.qldb.ion import read_text, write_binary
 from stele.query.syntax.schema import Index, Table
 from stele.query.values.indexed import Contents
+from stele.rules.table import TableEntry
 
 BY_KEY = "SELECT * FROM t BY id WHERE id = ?"
 ADD = "UPDATE t BY id SET n = n + ? WHERE id = ? RETURNING ALL NEW *"
 DECLARED = prepare("CREATE TABLE d (n DECIMAL(9, 2) CHECK (n >= 0))", [], "json", False).plan.schema_change
+ENTRY = TableEntry("t", "active")
 TABLES = [
-    Table("t", (Index("by_n", ("n",), contents=(Contents(),)),)),
-    Table("watched", (Index("by_n", ("n",), is_watched=True),)),
-    Table("d", declaration=DECLARED.declaration),
-    Table("closed", may_write=False),
+    Table(ENTRY, (Index("by_n", ("n",), contents=(Contents(),)),)),
+    Table(TableEntry("watched", "active"), (Index("by_n", ("n",), is_watched=True),)),
+    Table.new("d", DECLARED.declaration),
+    Table(TableEntry("closed", "active"), may_write=False),
 ]
 DOCUMENTS = {
     "a": {"n": 5, "name": "x"},
@@ -167,10 +169,10 @@ async def test_an_ordinary_page_runs_in_the_node_and_a_long_one_is_begun_there_o
 async def test_a_kept_plan_is_not_used_for_other_permissions_or_indexes(node):
     by_index = "SELECT * FROM t WHERE n = ?"
     for ask, table, is_refused in (
-        (asked(ADD, 1, "a"), Table("t", may_write=False), True),
-        (asked(BY_KEY, "a"), Table("t", may_read=False), True),
-        (asked(BY_KEY, "a"), Table("t", is_dropped=True), True),
-        (asked(by_index, 5), Table("t"), False),
+        (asked(ADD, 1, "a"), Table(ENTRY, may_write=False), True),
+        (asked(BY_KEY, "a"), Table(ENTRY, may_read=False), True),
+        (asked(BY_KEY, "a"), Table(TableEntry("t", "dropped")), True),
+        (asked(by_index, 5), Table(ENTRY), False),
     ):
         await compare(node, ask, ask, is_in_node=True)
         before = node.in_worker

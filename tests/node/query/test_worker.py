@@ -47,7 +47,7 @@ def test_an_unexpected_error_ends_only_its_query(
 @pytest.mark.system
 def test_cached_plans_share_the_tables_of_a_ledger():
     fields = tuple(Field("INT", f"field{number}") for number in range(20))
-    tables = [Table(f"t{number}", (), declaration=Declaration(fields)) for number in range(100)]
+    tables = [Table.new(f"t{number}", Declaration(fields)) for number in range(100)]
 
     def kept_bytes(statements):
         requests = b"".join(framed(StatementRequest(f"SELECT {each}", [], tables)) for each in statements)

@@ -29,6 +29,7 @@ from stele.query.syntax.schema import (
 )
 from stele.query.syntax.tree import Define
 from stele.rules.declaration import Declaration
+from stele.rules.table import TableEntry
 from stele.wire.ledgers import IndexInfo, TableInfo
 
 Effect = schema_steps.Step | UndropTable
@@ -39,6 +40,13 @@ Tables = Mapping[str, TableInfo]
 def table_called(tables: Tables, name: str) -> TableInfo | None:
     """The table with this name, in another case if necessary."""
     return tables.get(name) or next((tables[each] for each in tables if each.lower() == name.lower()), None)
+
+
+def entry_of(table: TableInfo) -> TableEntry:
+    """The part of a table's catalogue entry that the API shows, without the indexes."""
+    return TableEntry(
+        table.name, table.state, declaration=table.declaration, write_once_seq=table.write_once_seq
+    )
 
 
 def index_text(table: str, index: IndexInfo | CreateIndex) -> str:
@@ -65,13 +73,13 @@ def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:
 def postgres_effects(text: str, tables: Tables, time_zone: str = "UTC") -> list[Effect]:
     """The steps of a DDL statement in PostgreSQL's dialect. Raises QueryInvalid."""
     known = []
-    for name, table in tables.items():
+    for table in tables.values():
         indexes = [
             Index(each.name, tuple(each.fields), each.unique, sum=each.sum)
             for each in table.indexes
             if each.state == "ready"
         ]
-        known.append(Table(name, tuple(indexes), declaration=table.declaration))
+        known.append(Table(entry_of(table), tuple(indexes)))
     with zones.planning_in(time_zone):
         return [*definition(text, known)[0].steps]
 

@@ -29,7 +29,6 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.keys import check_key, document_key
 from stele.rules.references import References, Target
-from stele.rules.table import TableEntry
 
 NOT_NULL_VIOLATION = "23502"
 FOREIGN_KEY_VIOLATION = "23503"
@@ -94,12 +93,7 @@ class Constraints:
         self.table = table
         self.uniques = uniques_of(table)
         self._declaration = table.declaration or Declaration()
-        self._entry = TableEntry(table.name, "active", declaration=table.declaration)
-        self._references = References(
-            TableEntry(each.name, "active", declaration=each.declaration)
-            for each in tables
-            if each.may_read and not each.is_dropped
-        )
+        self._references = References(each.entry for each in tables if each.may_read)
 
     @property
     def related(self) -> list[str]:
@@ -183,7 +177,7 @@ class Constraints:
                     raise unique.violated(self.table, valid.typed)
                 marks.add(mark)
             written.add((change.table, key))
-            if put := self._references.referring(self._entry, "", valid.stored):
+            if put := self._references.referring(self.table.entry, "", valid.stored):
                 targets |= {each: None for each in put.targets if is_set(path[0] for path in each[2].fields)}
             if key != change.key:
                 yield Change(change.table, change.key, MISSING)

@@ -104,7 +104,7 @@ class DefinitionParser(IdentityParser):
     def _create_table(self) -> list[Step]:
         is_optional = self.take_all("IF", "NOT", "EXISTS")
         name = self.table_name()
-        draft = TableDraft(Table(name.text), self._tables)
+        draft = TableDraft(Table.new(name.text), self._tables)
         self._refuse("AS", "OF", "PARTITION")
         self.enclosed(lambda: self._element(draft))
         if self.take("WITH"):
@@ -302,7 +302,7 @@ class DefinitionParser(IdentityParser):
     def _ignore_column(self, draft: TableDraft, name: Identifier) -> None:
         """Parse the definition of a column that exists, and warn if it differs."""
         others, self._constraints = self._constraints, []
-        trial, found = TableDraft(Table(draft.table.name), self._tables), draft.declared
+        trial, found = TableDraft(Table.new(draft.table.name), self._tables), draft.declared
         field = replace(self._column(trial, name), name=name.text)
         trial.change(fields=tuple([field if each.name == name.text else each for each in found.fields]))
         if name.text not in found.primary_key:  # The column may reference its own table.
@@ -482,4 +482,4 @@ class _SyntaxParser(DefinitionParser):
         return Unparsable(str(error), error.at)
 
     def _draft(self, name: Identifier) -> TableDraft:
-        return _AnyTable(Table(name.text), {})
+        return _AnyTable(Table.new(name.text), {})

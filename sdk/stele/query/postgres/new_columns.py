@@ -62,7 +62,7 @@ class _ColumnFinder(DefinitionParser):
             return None
         self.take_all("IF", "EXISTS")
         self.take("ONLY")
-        draft = TableDraft(Table(self.table_name().text), {})
+        draft = TableDraft(Table.new(self.table_name().text), {})
         self.listed(lambda: self._action(draft))
         if not self._fields:
             return None
@@ -146,8 +146,7 @@ def default_document(fields: tuple[Field, ...], context: run.RunContext, time_zo
 
 @lru_cache(_DEFAULT_PLANS_CACHED)
 def _default_insert(fields: tuple[Field, ...], time_zone: str) -> PostgresPlan:
-    declared = {"t": Declaration(fields)}
-    return plan("INSERT INTO t DEFAULT VALUES", declared, declarations=declared, time_zone=time_zone)
+    return plan("INSERT INTO t DEFAULT VALUES", [Table.new("t", Declaration(fields))], time_zone=time_zone)
 
 
 def proposed_rows(
@@ -162,8 +161,8 @@ def proposed_rows(
     fields = (declaration or Declaration()).fields
     plain = [with_identity(each, None) if identity_of(each) else each for each in fields]
     loose = tuple([replace(each, not_null=False) for each in plain])
-    declared = {table: Declaration(loose)}
-    made = plan(insert, declared, declarations=declared, parameter_types=parameter_types, time_zone=time_zone)
+    tables = [Table.new(table, Declaration(loose))]
+    made = plan(insert, tables, parameter_types=parameter_types, time_zone=time_zone)
     changes = made.changed({table: _empty_table()}, parameters)
     return [each.document if fields else {"key": each.key} for each in changes]
 

@@ -41,6 +41,7 @@ from stele.query.postgres.types import (
     of_field,
 )
 from stele.query.syntax import tree
+from stele.query.syntax.schema import Table
 from stele.query.values.model import Value
 from stele.query.values.names import fold
 from stele.query.values.routines import Routine
@@ -60,21 +61,21 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self,
         text: str,
         parameter_types: Sequence[str | None],
-        tables: Collection[str],
-        declarations: Mapping[str, Declaration | None],
-        *,
-        writable: Collection[str] = (),
-        dropped: Collection[str] = (),
+        tables: Sequence[Table],
+        former: Mapping[str, Declaration | None],
     ) -> None:
-        """Prepare to analyze the statement `text`, which may read `tables`.
+        """Prepare to analyze the statement `text`, which may use `tables`.
 
-        `declarations` has the schemas of tables and of historical table states, by their names in the plan.
+        `former` has the declarations of historical table states, by their names in the plan.
         """
         super().__init__(text, parameter_types)
-        self.tables = tables
-        self.writable = writable
-        self.dropped = dropped
-        self.declarations = declarations
+        active = {each.name: each for each in tables if not each.is_dropped}
+        self.tables = tuple([name for name, each in active.items() if each.may_read])
+        self.writable = tuple([name for name, each in active.items() if each.may_write])
+        self.schemas = {name: active[name] for name in (*self.tables, *self.writable)}
+        """The active tables that the statement may read or write."""
+        self.dropped = [each.name for each in tables if each.may_read and each.is_dropped]
+        self.declarations = {**{each.name: each.declaration for each in tables}, **former}
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
         """Maps each table column's typed expression to the raw document field that the expression reads."""

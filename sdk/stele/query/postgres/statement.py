@@ -93,49 +93,32 @@ class PostgresPlan(Plan):
 
 def plan(
     text: str,
-    tables: Iterable[str],
-    writable: Iterable[str] | None = None,
-    indexes: Mapping[str, Sequence[Index]] | None = None,
+    tables: Sequence[Table],
     *,
     parameter_types: Sequence[str | None] = (),
     time_zone: str = "UTC",
-    dropped: Iterable[str] = (),
-    declarations: Mapping[str, Declaration | None] | None = None,
+    former: Mapping[str, Declaration | None] | None = None,
 ) -> PostgresPlan:
     """Plan a statement in PostgreSQL's dialect.
 
-    The arguments are as in stele.query.plan.statement.plan. A None in `parameter_types` is inferred.
+    A None in `parameter_types` is inferred. `former` has the declarations of the `past_sources`.
     """
-    tables, declarations = tuple(tables), declarations or {}
-    writable = tables if writable is None else tuple(writable)
-    analyzer = QueryAnalyzer(
-        text, parameter_types, tables, declarations, writable=writable, dropped=[*dropped]
-    )
+    analyzer = QueryAnalyzer(text, parameter_types, tables, former or {})
     with zones.planning_in(time_zone):
-        return _plan(analyzer, indexes or {})
+        return _plan(analyzer, {each.name: each.indexes for each in tables})
 
 
 def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> PostgresPlan:
-    text, tables, writable = analyzer.text, analyzer.tables, tuple(analyzer.writable)
+    text, tables, writable = analyzer.text, analyzer.tables, analyzer.writable
     parser = _parser(text)
-    schemas = (
-        Table(
-            name,
-            tuple(indexes.get(name, ())),
-            name in tables,
-            name in writable,
-            declaration=analyzer.declarations.get(name),
-        )
-        for name in dict.fromkeys((*tables, *writable))
-    )
     if parser.next_is(*_DEFINING):
-        steps, tag = definition(text, schemas)
+        steps, tag = definition(text, analyzer.schemas.values())
         made = PostgresPlan(0, _no_rows, schema_change=steps, command=tag)
         return _described(made, (), analyzer, _planner(analyzer, {}))
     is_explained = parser.next_is("EXPLAIN")
     query = _statement(parser)
     if not isinstance(query, syntax.Query):
-        node, columns = write(analyzer, query, schemas)
+        node, columns = write(analyzer, query)
         planner = _planner(analyzer, indexes)
         changes = ChangeCompiler(planner.sources, writable).compile(
             cast("tree.Insert | tree.Update | tree.Delete", node),
@@ -155,11 +138,10 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
 
 def past_sources(
     text: str,
-    tables: Iterable[str],
+    tables: Iterable[Table],
     *,
     parameter_types: Sequence[str | None] = (),
     time_zone: str = "UTC",
-    dropped: Iterable[str] = (),
 ) -> Mapping[str, Callable[[Row], Past]]:
     """Find the historical table states that a statement reads. Raises QueryInvalid.
 
@@ -168,7 +150,7 @@ def past_sources(
     parser = _parser(text)
     if not parser.next_is(*_DEFINING):
         _statement(parser)
-    analyzer = QueryAnalyzer(text, parameter_types, [*tables], {}, dropped=[*dropped])
+    analyzer = QueryAnalyzer(text, parameter_types, [each for each in tables if each.may_read], {})
     with zones.planning_in(time_zone):
         for each in parser.past_tables.values():
             analyzer.note_past(each)
@@ -276,7 +258,7 @@ def _no_rows(row: Row) -> Value:
 def _planner(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> QueryPlanner:
     declared = {name: each for name, each in analyzer.declarations.items() if each is not None}
     unreadable = frozenset(analyzer.writable).difference(analyzer.tables)
-    past, scope = analyzer.past_tables, EngineScope(tuple(analyzer.tables))
+    past, scope = analyzer.past_tables, EngineScope(analyzer.tables)
     binder = Binder(analyzer.text, POSTGRES, unreadable, declared)
     return QueryPlanner(
         binder, Steps(), with_committed(indexes, past, scope), past, compiler_type=TypedCompiler
@@ -311,7 +293,7 @@ def _past(analyzer: QueryAnalyzer) -> dict[str, Callable[[Row], Past]]:
     """
     if not analyzer.past_tables:
         return {}
-    compiler, scope = _planner(analyzer, {}).compiler, EngineScope(tuple(analyzer.tables))
+    compiler, scope = _planner(analyzer, {}).compiler, EngineScope(analyzer.tables)
     known = {index: text_forms.reader(each) for index, each in analyzer.parameters.items() if each != UNKNOWN}
 
     def past(source: Callable[[Row], Past], node: tree.PastTable, row: Row) -> Past:

@@ -40,7 +40,6 @@ from stele.rules.field_notes import NoteName
 from stele.rules.keys import key_fields
 from stele.rules.redeclaration import dropped_columns, pruned, with_dropped
 from stele.rules.references import References, references_of
-from stele.rules.table import TableEntry
 
 Tables = Mapping[str, Table]
 """The tables that are visible to the client who sent the statement, by name."""
@@ -393,13 +392,11 @@ class TableDraft:
 
     def _check(self, declaration: Declaration, *, is_stored: bool = True) -> None:
         """Raises Invalid. Only a schema that will be stored must fit the foreign keys of other tables."""
-        entries = [
-            TableEntry(name, "active", declaration=each.declaration) for name, each in self._tables.items()
-        ]
+        entries = [each.entry for each in self._tables.values()]
         try:
             rules_of(declaration)
-            entry = TableEntry(self.table.name, "active", declaration=declaration)
             if is_stored:
+                entry = replace(self.table.entry, declaration=declaration)
                 References(entries, is_whole=False).check_entry(entry)
         except RuleBroken as error:
             raise Invalid(NOT_SUPPORTED, str(error)) from None

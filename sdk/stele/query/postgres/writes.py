@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import Any
@@ -31,9 +31,9 @@ _GENERATED_ALWAYS = "428C9"
 _KEY_AND_DATA = (Field("STRING", "key"), Field("OBJECT", "data"))
 
 
-def write(analyzer: QueryAnalyzer, node: Insert | Update, tables: Iterable[Table]) -> Relation:
+def write(analyzer: QueryAnalyzer, node: Insert | Update) -> Relation:
     """Translate a write to a Relation: the engine's tree and the RETURNING columns. Raises QueryInvalid."""
-    writes = _WriteAnalyzer(analyzer, node, {each.name: each for each in tables if not each.is_dropped})
+    writes = _WriteAnalyzer(analyzer, node, analyzer.schemas)
     return writes.insert(node) if isinstance(node, Insert) else writes.update(node)
 
 

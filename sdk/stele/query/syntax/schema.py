@@ -11,6 +11,7 @@ from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
 from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration
+from stele.rules.table import TableEntry
 
 
 class Index(msgspec.Struct, frozen=True):
@@ -57,24 +58,38 @@ def quoted(text: str) -> str:
 _PLAIN = re.compile(r"[^\W\d]\w*").fullmatch
 
 
-class Table(msgspec.Struct, frozen=True):
+class Table(msgspec.Struct, frozen=True, array_like=True):
     """A table that the sender may read, write or both, and its indexes that are ready.
 
     `documents` is the approximate number of documents, or the exact one if `is_counted`. A dropped table can
-    only be read as of the past.
+    only be read as of the past. Workers get these with each statement, so the encoding has no names.
     """
 
-    name: str
+    entry: TableEntry
     indexes: tuple[Index, ...] = ()
     may_read: bool = True
     may_write: bool = True
     documents: int = 0
     is_counted: bool = False
-    is_dropped: bool = False
-    declaration: Declaration | None = None
     is_beside_source: bool = False
     """Whether the table's ledger mirrors a source database (stele.source)."""
-    write_once: bool = False
+
+    @classmethod
+    def new(cls, name: str, declaration: Declaration | None = None) -> Table:
+        """A table that is not in the catalogue, or not yet."""
+        return cls(TableEntry(name, "active", declaration=declaration))
+
+    @property
+    def name(self) -> str:
+        return self.entry.name
+
+    @property
+    def declaration(self) -> Declaration | None:
+        return self.entry.declaration
+
+    @property
+    def is_dropped(self) -> bool:
+        return self.entry.state == "dropped"
 
 
 def index_name(fields: Sequence[str], *, provable: bool = False, sum: str | None = None) -> str:
