@@ -82,7 +82,7 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
         return field  # Queries give both as integers.
     if field is None or other is None or (field.type, field.name) != (other.type, other.name):
         return None
-    if field.note("type") != other.note("type"):
+    if field.notes.type != other.notes.type:
         return None
     if field.subtype and field.subtype == other.subtype:
         length = field.length and other.length and max(field.length, other.length)
@@ -97,7 +97,7 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
         items is None and (field.items or other.items)
     ):
         return None
-    return Field(field.type, field.name, fields=fields, items=items).with_note("type", field.note("type"))
+    return Field(field.type, field.name, fields=fields, items=items).with_note("type", field.notes.type)
 
 
 def _widened_mirror(field: Field, other: Field) -> Field | None:

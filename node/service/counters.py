@@ -25,9 +25,9 @@ from node.problems import Problem
 from node.service.writer import Writer, refusal
 from stele.format.canonical import canonicalize
 from stele.format.names import table_name
-from stele.query.postgres.identity import Identity, identity_of
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import Declaration, field_named
+from stele.rules.field_notes import Identity
 from storage.commands import Condition, Operation, Transact
 from storage.outcomes import Refused
 from storage.view import Revision, View
@@ -192,7 +192,7 @@ def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:
     """
     info = view.table(table)
     found = info and field_named((info.declaration or Declaration()).fields, column)
-    if info is None or found is None or (identity := identity_of(found)) is None:
+    if info is None or found is None or (identity := found.notes.identity) is None:
         raise Problem("condition-failed", f"table {table!r} was altered meanwhile: repeat the statement")
     return f"{info.id}:{sha256(found.name.encode()).hexdigest()[:_HASH_LENGTH]}", identity
 

@@ -33,7 +33,6 @@ from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
 from stele.format.times import format_time, parse_time
-from stele.query.postgres.identity import identity_of
 from stele.verify.key_history import KEYS_TABLE
 from storage.commands import (
     Command,
@@ -255,7 +254,7 @@ def _counted_columns(store: Store) -> Iterator[str]:
     for ledger, state in sorted(store.machine.ledgers.items()):
         for name, table in sorted(state.tables.items()):
             if table.active and (declared := table.entry.declaration) is not None:
-                yield from (f"{ledger}/{name}.{each.name}" for each in declared.fields if identity_of(each))
+                yield from (f"{ledger}/{name}.{each.name}" for each in declared.fields if each.notes.identity)
 
 
 def check_has_database(data_dir: Path) -> None:

@@ -17,7 +17,7 @@ from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Columns, Row, StatementRegistry
 from stele.gateway.settings import Settings
 from stele.gateway.transactions import Transactions
-from stele.query.postgres.key_names import key_name, noted_names
+from stele.query.postgres.key_names import deferred_names, key_name, unique_names
 from stele.rules.keys import key_fields
 from stele.wire.ledgers import TableInfo
 
@@ -73,9 +73,9 @@ class Session:
         for table in (await self.tables()).values():
             if (declared := table.declaration) is not None:
                 names = [each.name for each in declared.checks] + [each.name for each in declared.references]
-                names += [key_name(table.name, declared), *noted_names(declared, "unique")]
+                names += [key_name(table.name, declared), *unique_names(declared)]
                 found |= dict.fromkeys(names, False)
-                deferred |= noted_names(declared, "deferred")
+                deferred |= deferred_names(declared)
         return found | dict.fromkeys(deferred, True)
 
     async def receipt(self, table: str, key: str, version: int | None) -> str:

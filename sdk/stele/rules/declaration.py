@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Literal
 
 import msgspec
 from msgspec.structs import replace
 
-from stele.rules.field_notes import NoteName, join_notes, split_notes
+from stele.rules.field_notes import NoteName, Notes, join_notes, read_notes, split_notes
 
 PRECISION_MAX = 38
 FIELDS_MAX = 500
@@ -30,6 +31,7 @@ CONDITION_FACTORS_MAX = 8
 KEY_FIELDS_MAX = 8
 REFERENCES_MAX = 32
 DEFAULT_LENGTH_MAX = 1_000
+DEFAULTS_CACHED = 4_096
 
 ION = "$ion"
 """The member in which documents of QLDB's drivers keep their types. Every table accepts it."""
@@ -52,6 +54,7 @@ Operator = Literal[
 
 Quote = Callable[[str], str]
 _is_plain = re.compile(r"[A-Za-z_][A-Za-z0-9_]*").fullmatch
+_cached_notes = lru_cache(DEFAULTS_CACHED)(read_notes)
 
 
 class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -78,16 +81,11 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     Leading comments, called notes, hold extra properties of the field (stele.rules.field_notes).
     """
 
-    def notes(self, name: NoteName) -> list[str]:
-        """The field's metadata values of the kind `name`, such as the names of its "unique" constraints.
-
-        They are stored as comments before the default expression: `/* unique email_key */ NULL`.
-        """
-        return [value for each, value in split_notes(self.default)[0] if each == name]
-
-    def note(self, name: NoteName) -> str:
-        """The first value of the field's annotation `name`, such as "identity"; empty if there is none."""
-        return next(iter(self.notes(name)), "") if self.default else ""
+    @property
+    def notes(self) -> Notes:
+        """The properties that are stored as comments in `default`, such as `/* unique email_key */ NULL`."""
+        is_storable = len(self.default) <= DEFAULT_LENGTH_MAX
+        return _cached_notes(self.default) if is_storable else read_notes(self.default)
 
     def with_note(self, name: NoteName, *values: str) -> Field:
         """Copy the field, replacing its metadata of the kind `name` with `values`, except empty strings."""
@@ -95,10 +93,15 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
         kept = [each for each in notes if each[0] != name]
         return replace(self, default=join_notes(kept + [(name, each) for each in values if each], expression))
 
+    def with_more_notes(self, name: NoteName, *values: str) -> Field:
+        """Copy the field, adding `values` to its metadata of the kind `name`."""
+        known = [value for each, value in split_notes(self.default)[0] if each == name]
+        return self.with_note(name, *known, *values)
+
     @property
     def plain_default(self) -> str:
         """The DEFAULT expression without its leading annotation comments; empty if there is none."""
-        return split_notes(self.default)[1]
+        return self.notes.expression
 
     def with_default(self, expression: str) -> Field:
         """Copy the field with a new default expression, keeping the metadata comments in `default`."""
@@ -107,7 +110,7 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     @property
     def mirrors(self) -> str:
         """The type of the column that the field mirrors, such as `varchar(40)` or `_int8`; else empty."""
-        return self.note("mirrors")
+        return self.notes.mirrors
 
     @property
     def released_form(self) -> Field:

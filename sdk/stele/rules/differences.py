@@ -56,7 +56,7 @@ def rules_in(declaration: Declaration | None, *, write_once: bool = False) -> Ru
     for each in declared.references:
         paths = ", ".join(path_text(fields, path, quoted) for path in each.fields)
         text = f"FOREIGN KEY ({paths}) REFERENCES {quoted(each.table)}"
-        if any(each.name in field.notes("deferred") for field in fields):
+        if any(each.name in field.notes.deferred for field in fields):
             text += " DEFERRABLE INITIALLY DEFERRED"
         rules[folded(text)] = f"{quoted(each.name)} {text}"
     for check in declared.checks:
@@ -75,15 +75,13 @@ def _field_rules(field: Field, path: str, is_whole: bool) -> Iterator[str]:
     yield f"{path} {type_text(replace(field, fields=(), items=None))}" if is_whole else f"the field {path}"
     if field.mirrors:
         yield f"{path} MIRRORS '{field.mirrors}'" if is_whole else f"{path} MIRRORS"
-    if name := field.subtype or field.note("type"):
+    if name := field.subtype or field.notes.type:
         size = field.length or field.digits
         yield f"the type {name}{'' if size is None else f'({size})'} of {path}"
     if field.not_null and is_whole:
         yield f"{path} NOT NULL"
-    if identity := field.note("identity"):
-        yield "the counter of {} ({}, START {} INCREMENT {} MINVALUE {} MAXVALUE {})".format(
-            path, *identity.split()
-        )
+    if identity := field.notes.identity:
+        yield "the counter of {} ({}, START {} INCREMENT {} MINVALUE {} MAXVALUE {})".format(path, *identity)
     elif field.plain_default:
         yield f"{path} DEFAULT {field.plain_default}"
     for each in field.fields:

@@ -27,11 +27,11 @@ def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Dec
         names = {each.name for each in declaration.references if each.fields[0][0] == field.name}
         kept = field if field.name in declaration.primary_key[:1] else field.with_note("key")
         if field.name not in declaration.primary_key:  # The key of a referenced table cannot change.
-            kept = kept.with_note("without", *set(field.notes("without")) - declared)
+            kept = kept.with_note("without", *set(field.notes.without) - declared)
         fields.append(
-            kept.with_note("deferred", *names.intersection(field.notes("deferred")))
-            .with_note("actions", *[each for each in field.notes("actions") if each[3:] in names])
-            .with_note("unique", *set(field.notes("unique")).difference(ended_indexes))
+            kept.with_note("deferred", *names.intersection(field.notes.deferred))
+            .with_note("actions", *[each.note for each in field.notes.actions if each.reference in names])
+            .with_note("unique", *set(field.notes.unique).difference(ended_indexes))
         )
     return replace(declaration, fields=tuple(fields))
 
@@ -40,7 +40,7 @@ def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Dec
 def dropped_columns(declaration: Declaration | None) -> frozenset[str]:
     """The names of the columns that DROP COLUMN in PostgreSQL's dialect has dropped."""
     fields = () if declaration is None else declaration.fields
-    names = frozenset(name for each in fields for name in each.notes("without"))
+    names = frozenset(name for each in fields for name in each.notes.without)
     return names.difference(each.name for each in fields)
 
 
@@ -49,7 +49,7 @@ def with_dropped(declaration: Declaration, names: Collection[str], *, keeps_key:
     fields, key = {each.name: each for each in declaration.fields}, declaration.primary_key
     hosts = [*[each for each in fields if each not in key], *(() if keeps_key else key)]
     for name in sorted({*names} - dropped_columns(declaration) - fields.keys()):
-        noted = (fields[each].with_note("without", *fields[each].notes("without"), name) for each in hosts)
+        noted = (fields[each].with_more_notes("without", name) for each in hosts)
         if host := next((each for each in noted if len(each.default) <= _NOTED_LENGTH_MAX), None):
             fields[host.name] = host
     return replace(declaration, fields=tuple(fields.values()))
@@ -58,7 +58,7 @@ def with_dropped(declaration: Declaration, names: Collection[str], *, keeps_key:
 def retyped(old: Field, new: Field) -> Field:
     """The field `old` with the type of `new`. It keeps its default and its constraints."""
     field = replace(new, name=old.name, not_null=old.not_null, default=old.default)
-    return field.with_note("type", new.note("type")).with_note("mirrors", new.mirrors)
+    return field.with_note("type", new.notes.type).with_note("mirrors", new.mirrors)
 
 
 def merged(given: Declaration, stored: Declaration | None) -> Declaration:

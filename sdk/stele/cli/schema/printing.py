@@ -9,13 +9,14 @@ from msgspec.structs import replace
 
 from stele.client import BlockingLedger, Forbidden, TableInfo, Whoami
 from stele.client.schema.effects import index_text
-from stele.query.postgres.identity import MAXIMA, Identity, has_identity, identity_of
-from stele.query.postgres.key_names import ACTIONS, key_name, noted_actions, noted_names
+from stele.query.postgres.identity import MAXIMA, has_identity
+from stele.query.postgres.key_names import ACTIONS, deferred_names, key_name, noted_actions, unique_names
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.types import of_field
 from stele.query.syntax.declarations import definitions_of, reference_text
 from stele.query.syntax.schema import path_of, quoted
 from stele.rules.declaration import Declaration, Field, Reference, field_text
+from stele.rules.field_notes import Identity
 
 _Text = tuple[bool, str]
 """Whether a text is in PostgreSQL's dialect, and the text."""
@@ -72,7 +73,7 @@ def _listed(names: Iterable[str]) -> str:
 
 
 def _needs_postgres(field: Field) -> bool:
-    return bool((field.items or field).subtype or field.note("type"))
+    return bool((field.items or field).subtype or field.notes.type)
 
 
 def _is_column(field: Field) -> bool:
@@ -89,7 +90,7 @@ def _generated(identity: Identity) -> str:
 
 def _field(field: Field, is_postgres: bool) -> tuple[str, list[str]]:
     """A field's definition, and the actions of PostgreSQL's ALTER COLUMN that complete it."""
-    name, kind, identity = quote_ident(field.name), of_field(field), identity_of(field)
+    name, kind, identity = quote_ident(field.name), of_field(field), field.notes.identity
     if identity is not None and identity.kind == "serial":
         widened = [f"TYPE {kind}"] * (MAXIMA.get(kind.name) != identity.most)
         return f"{name} {_SERIALS[identity.most]}", widened + ["DROP NOT NULL"] * (not field.not_null)
@@ -102,7 +103,7 @@ def _field(field: Field, is_postgres: bool) -> tuple[str, list[str]]:
 
 def _creation(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
     has_columns = any(
-        _needs_postgres(each) or each.plain_default or each.note("key") for each in declared.fields
+        _needs_postgres(each) or each.plain_default or each.notes.key for each in declared.fields
     )
     parts: list[_Text] = []
     completions = []
@@ -140,9 +141,9 @@ def _references(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
 
 def _reference(declared: Declaration, reference: Reference) -> _Text:
     options = ""
-    for codes in noted_actions(declared, reference.name):
-        options += f" ON UPDATE {ACTIONS[codes[0]]} ON DELETE {ACTIONS[codes[1]]}"
-    if reference.name in noted_names(declared, "deferred"):
+    if actions := noted_actions(declared, reference.name):
+        options += f" ON UPDATE {ACTIONS[actions.on_update]} ON DELETE {ACTIONS[actions.on_delete]}"
+    if reference.name in deferred_names(declared):
         options += " DEFERRABLE INITIALLY DEFERRED"
     if not options:
         return False, reference_text(declared, reference)
@@ -157,7 +158,7 @@ def _indexes(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
     for index in sorted(table.indexes, key=lambda each: each.name):
         if index.state == "failed":
             continue
-        if index.unique and not index.provable and index.name in noted_names(declared, "unique"):
+        if index.unique and not index.provable and index.name in unique_names(declared):
             columns = _listed(path_of(each)[0] for each in index.fields)
             yield _alter(table, True, f"ADD CONSTRAINT {quote_ident(index.name)} UNIQUE ({columns})")
         else:

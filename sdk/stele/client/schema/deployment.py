@@ -29,7 +29,7 @@ from stele.client.schema.fills import Fill
 from stele.client.schema.records import Begun, Record, check_unchanged, compare, record_of
 from stele.client.schema.report import SchemaReport
 from stele.common.errors import InputError
-from stele.query.postgres.key_names import noted_names
+from stele.query.postgres.key_names import unique_names
 from stele.query.postgres.schema_steps import Redeclare
 from stele.query.syntax.schema import CreateIndex, DropIndex, DropTable, quoted
 from stele.query.syntax.tokens import DEFINING, first_word
@@ -420,8 +420,8 @@ class _FileRun:
         tables, _ = await _tables(self._ledger)
         for each in effects[1:]:
             if isinstance(each, Redeclare):
-                noted = noted_names(tables[each.table].declaration, "unique")
-                for name in noted_names(each.after, "unique") - noted:
+                noted = unique_names(tables[each.table].declaration)
+                for name in unique_names(each.after) - noted:
                     self._warn(f"PostgreSQL's clients will see {name} as a unique index, not a constraint")
             match None if has_happened(each, tables, seq) else each:
                 case CreateIndex() as index:

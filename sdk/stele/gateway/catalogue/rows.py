@@ -11,12 +11,20 @@ from stele.gateway.catalogue.messages import Contents
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output
 from stele.query.postgres.default_times import as_shown
-from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name
-from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name, noted_actions, noted_names
+from stele.query.postgres.identity import MAXIMA, sequence_name
+from stele.query.postgres.key_names import (
+    ACTIONS,
+    NO_ACTIONS,
+    deferred_names,
+    key_name,
+    noted_actions,
+    unique_names,
+)
 from stele.query.postgres.quoting import KEYWORDS, quote_ident
 from stele.query.postgres.types import JSONB, TEXT, Type, of_column
 from stele.rules.conditions import condition_text
 from stele.rules.declaration import Condition, Declaration, Field
+from stele.rules.field_notes import Identity
 from stele.rules.index_layout import parse_field
 from stele.wire.ledgers import TableInfo
 
@@ -178,7 +186,7 @@ class Rows:
         columns = [
             _Column(
                 each.name, of_column(each).described, each.not_null or each.name in key,
-                self._default(info.name, each), identity_of(each),
+                self._default(info.name, each), each.notes.identity,
             )
             for each in declaration.fields
         ]  # fmt: skip
@@ -187,7 +195,7 @@ class Rows:
         return _Table(info, self._oid(info.id), columns, key, self._oid(info.id, "key"))
 
     def _default(self, table: str, field: Field) -> str:
-        if (identity := identity_of(field)) is None:
+        if (identity := field.notes.identity) is None:
             return as_shown(field, self.contents.settings.get("TimeZone", "UTC")).plain_default
         schema = "" if "public" in self.contents.schemas else "public."
         sequence = quote_ident(sequence_name(table, field.name)).replace("'", "''")
@@ -307,7 +315,7 @@ class Rows:
             name, text = table.key_name, f"({_listed(table.key)})"
             self._add_constraint(table, name, "p", text, table.key, conindid=table.key_oid)
         for index in table.info.indexes:
-            if index.unique and index.name in noted_names(declaration, "unique"):
+            if index.unique and index.name in unique_names(declaration):
                 names = [parse_field(each)[0] for each in index.fields]
                 oid = self.relations["public", index.name]
                 self._add_constraint(table, index.name, "u", f"({_listed(names)})", names, conindid=oid)
@@ -320,7 +328,8 @@ class Rows:
             if target is None or len(target.key) != len(names) or any(each[1:] for each in reference.fields):
                 continue
             text = f"({_listed(names)}) REFERENCES {self._shown(target)}({_listed(target.key)})"
-            update, delete = tuple(next(iter(noted_actions(declaration, reference.name)), NO_ACTIONS)[:2])
+            actions = noted_actions(declaration, reference.name)
+            update, delete = (actions.on_update, actions.on_delete) if actions else tuple(NO_ACTIONS)
             for event, code in (("UPDATE", update), ("DELETE", delete)):
                 text += "" if code in NO_ACTIONS else f" ON {event} {ACTIONS[code]}"
             self._add_constraint(
@@ -333,7 +342,7 @@ class Rows:
     ) -> None:
         oid = self._oid(table.info.id, kind, name)
         more = dict.fromkeys(("confupdtype", "confdeltype", "confmatchtype"), " ") | more
-        is_deferred = kind == "f" and name in noted_names(table.info.declaration, "deferred")
+        is_deferred = kind == "f" and name in deferred_names(table.info.declaration)
         text += " DEFERRABLE INITIALLY DEFERRED" * is_deferred
         self.texts["constraint", oid, 0] = f"{_CONSTRAINTS[kind]} {text}"
         self._add(

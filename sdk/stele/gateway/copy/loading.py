@@ -56,7 +56,7 @@ class Loader:
         self._session, self._executor, self._copy = session, executor, copy
         self.names = copy.columns or tuple([each.name for each in declaration.fields]) or ("key", "data")
         self.types: list[str] = []
-        has_identity = any(each.note("identity") for each in declaration.fields)
+        has_identity = any(each.notes.identity for each in declaration.fields)
         self._overriding = "OVERRIDING SYSTEM VALUE" if has_identity else ""  # Older nodes refuse it.
         self._references_itself = any(each.table == copy.table for each in declaration.references)
         self._waiting: list[_Line] = []

@@ -192,7 +192,7 @@ class ChangeCompiler:
         defaulted = [
             each
             for each in (declaration.fields if declaration else ())
-            if each.plain_default and not each.note("identity")
+            if each.plain_default and not each.notes.identity
         ]
         of_key = [each for each in defaulted if folded(each.name) in own]
 

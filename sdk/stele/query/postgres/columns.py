@@ -6,7 +6,7 @@ from stele.query.errors import QueryError
 from stele.query.postgres import casts, functions, syntax
 from stele.query.postgres.default_times import as_applied
 from stele.query.postgres.expression_parser import ExpressionParser
-from stele.query.postgres.identity import identity_of, with_identity
+from stele.query.postgres.identity import with_identity
 from stele.query.postgres.identity_parser import SERIALS
 from stele.query.postgres.sqlstates import unsupported
 from stele.query.postgres.types import BOOL, UNKNOWN, Type, Typed, of_field, type_named
@@ -53,7 +53,7 @@ def assigned(value: Typed, field: Field) -> Typed:
 
 def without_unfit_default(field: Field) -> Field:
     """Remove the field's default or identity counter if it does not fit the field's type."""
-    if identity_of(field) is not None:
+    if field.notes.identity is not None:
         return field if field.type in ("INT", "DECIMAL") else with_identity(field, None)
     try:
         assigned(default_of(field), field)

@@ -14,7 +14,7 @@ from stele.query.execute.run import Row
 from stele.query.plan.changes import Change
 from stele.query.postgres import text_forms
 from stele.query.postgres.advice import DELETES
-from stele.query.postgres.key_names import defers_deletes, key_name, noted_names
+from stele.query.postgres.key_names import deferred_names, defers_deletes, key_name
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Violation
 from stele.query.postgres.types import of_field
@@ -182,7 +182,7 @@ class Constraints:
             if key != change.key:
                 yield Change(change.table, change.key, MISSING)
             yield Change(change.table, key, Encoded(change.document, valid.payload), change.returned)
-        deferred = noted_names(self._declaration, "deferred") if targets else ()
+        deferred = deferred_names(self._declaration) if targets else ()
         for table, target, reference in targets:
             if reference.name in deferred:
                 continue

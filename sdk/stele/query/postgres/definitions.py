@@ -11,14 +11,7 @@ from stele.query.errors import QueryInvalid
 from stele.query.postgres.advice import RENAMES, SEQUENCES
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.default_times import as_defined
-from stele.query.postgres.identity import (
-    MAXIMA,
-    WIDENING,
-    Identity,
-    identity_of,
-    sequence_name,
-    with_identity,
-)
+from stele.query.postgres.identity import MAXIMA, WIDENING, sequence_name, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name
 from stele.query.postgres.schema_steps import SchemaSteps, Step, columns_being_filled
@@ -30,6 +23,7 @@ from stele.query.syntax.definitions import ACTIONS_MAX
 from stele.query.syntax.schema import CreateTable, DropIndex, DropTable, Table, path_of
 from stele.rules.declaration import Field, quoted
 from stele.rules.differences import column_warnings, ignored
+from stele.rules.field_notes import Identity
 from stele.rules.references import references_of
 
 _TABLE_CONSTRAINTS = ("CONSTRAINT", "CHECK", "PRIMARY", "UNIQUE", "FOREIGN")
@@ -256,7 +250,7 @@ class DefinitionParser(IdentityParser):
             raise self.unsupported("ALTER SEQUENCE without RESTART")
         for table in self._tables.values():
             for each in table.declaration.fields if table.declaration else ():
-                if identity_of(each) and sequence_name(table.name, each.name) == name.text:
+                if each.notes.identity and sequence_name(table.name, each.name) == name.text:
                     draft = TableDraft(table, self._tables)
                     draft.restart(Identifier(each.name), self.restart())
                     return draft.alteration()

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
-from typing import Literal, NamedTuple, cast
 
 from stele.query.execute.run import RunContext
 from stele.query.postgres.sqlstates import Failed
 from stele.query.values.model import Value
 from stele.rules.declaration import Declaration, Field
-
-Kind = Literal["serial", "always", "default"]
+from stele.rules.field_notes import Identity
 
 MAXIMA = {"int2": 2**15 - 1, "int4": 2**31 - 1, "int8": 2**63 - 1}
 
@@ -26,32 +24,15 @@ _DEFAULT = "nextval()"
 _ROWS_AT_ONCE = 1_000
 
 
-class Identity(NamedTuple):
-    """The sequence settings of a serial or identity column, stored in the field's "identity" note."""
-
-    kind: Kind
-    start: int
-    step: int
-    least: int
-    most: int
-
-
-def identity_of(field: Field) -> Identity | None:
-    if not (note := field.note("identity")):
-        return None
-    kind, *numbers = note.split()
-    return Identity(cast("Kind", kind), *map(int, numbers))
-
-
 def with_identity(field: Field, identity: Identity | None) -> Field:
     """A copy of the column whose default is the sequence `identity`. None removes sequence and default."""
     if identity is None:
         return field.with_note("identity").with_default("")
-    return field.with_note("identity", " ".join(map(str, identity))).with_default(_DEFAULT)
+    return field.with_note("identity", identity.note).with_default(_DEFAULT)
 
 
 def has_identity(declaration: Declaration | None) -> bool:
-    return declaration is not None and any(map(identity_of, declaration.fields))
+    return declaration is not None and any(each.notes.identity for each in declaration.fields)
 
 
 def sequence_name(table: str, column: str) -> str:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from stele.query.postgres.identity import MAXIMA, Identity, Kind
+from stele.query.postgres.identity import MAXIMA
 from stele.query.postgres.query_parser import QueryParser
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, OUT_OF_RANGE
 from stele.query.postgres.types import of_field
 from stele.rules.declaration import Field
+from stele.rules.field_notes import Identity, IdentityKind
 
 SERIALS = {
     **dict.fromkeys(("smallserial", "serial2"), "int2"),
@@ -19,7 +20,7 @@ _NUMBER_LENGTH_MAX = 20
 
 
 class IdentityParser(QueryParser):
-    def generated(self) -> Kind:
+    def generated(self) -> IdentityKind:
         """Parse ALWAYS or BY DEFAULT after GENERATED."""
         if self.take_all("BY", "DEFAULT"):
             return "default"

@@ -16,7 +16,7 @@ from stele.query.postgres.columns import constant
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.definitions import DefinitionParser
 from stele.query.postgres.expression_parser import ExpressionParser
-from stele.query.postgres.identity import identity_of, with_identity
+from stele.query.postgres.identity import with_identity
 from stele.query.postgres.schema_steps import FILLING
 from stele.query.postgres.statement import PostgresPlan, plan
 from stele.query.postgres.syntax import Identifier
@@ -159,7 +159,7 @@ def proposed_rows(
 ) -> list[dict[str, Value]]:
     """Evaluate the rows of an INSERT … VALUES without constraints and counters. Raises QueryError."""
     fields = (declaration or Declaration()).fields
-    plain = [with_identity(each, None) if identity_of(each) else each for each in fields]
+    plain = [with_identity(each, None) if each.notes.identity else each for each in fields]
     loose = tuple([replace(each, not_null=False) for each in plain])
     tables = [Table.new(table, Declaration(loose))]
     made = plan(insert, tables, parameter_types=parameter_types, time_zone=time_zone)

@@ -15,8 +15,8 @@ from stele.query.postgres import syntax, zones
 from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
-from stele.query.postgres.identity import MAXIMA, Identity, identity_of, sequence_name, with_identity
-from stele.query.postgres.key_names import NO_ACTIONS, key_name, noted_names
+from stele.query.postgres.identity import MAXIMA, sequence_name, with_identity
+from stele.query.postgres.key_names import NO_ACTIONS, key_name, unique_names
 from stele.query.postgres.schema_steps import (
     ABSENT,
     EMPTY,
@@ -36,7 +36,7 @@ from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, Table
 from stele.rules.declaration import Check, Declaration, Field, Reference, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
-from stele.rules.field_notes import NoteName
+from stele.rules.field_notes import Actions, Identity, NoteName
 from stele.rules.keys import key_fields
 from stele.rules.redeclaration import dropped_columns, pruned, with_dropped
 from stele.rules.references import References, references_of
@@ -60,7 +60,7 @@ def relations_of(tables: Tables) -> set[str]:
         sequence_name(name, field.name)
         for name, each in tables.items()
         for field in (each.declaration or Declaration()).fields
-        if identity_of(field)
+        if field.notes.identity
     ]
     return {*tables, *indexes, *keys, *sequences}
 
@@ -68,7 +68,7 @@ def relations_of(tables: Tables) -> set[str]:
 def constraint_indexes(table: Table) -> set[str]:
     """The names of the indexes that belong to the primary key or to a unique constraint."""
     declared = table.declaration or Declaration()
-    found = noted_names(declared, "unique") & {each.name for each in table.indexes if each.unique}
+    found = unique_names(declared) & {each.name for each in table.indexes if each.unique}
     return found | {key_name(table.name, declared)} if declared.primary_key else found
 
 
@@ -158,16 +158,16 @@ class TableDraft:
             raise unsupported(f"changing a column from {old} to {new}", name.at)
         column, typed = self.column(name), field_of(new, name.at)
         field = replace(typed, name=column.name, not_null=column.not_null, default=column.default)
-        if (identity := identity_of(column)) is not None:
+        if (identity := column.notes.identity) is not None:
             field = with_identity(field, _retyped(identity, old, new, name.at))
-        self.change_column(name, field.with_note("type", typed.note("type")))
+        self.change_column(name, field.with_note("type", typed.notes.type))
 
     def is_identity(self, name: Identifier) -> bool:
-        found = identity_of(self.column(name))
+        found = self.column(name).notes.identity
         return found is not None and found.kind != "serial"
 
     def identity(self, name: Identifier) -> Identity:
-        found = identity_of(self.column(name))
+        found = self.column(name).notes.identity
         if found is None or found.kind == "serial":
             raise self._wrong_column("55000", name, "is not an identity column")
         return found
@@ -180,7 +180,7 @@ class TableDraft:
 
     def restart(self, name: Identifier, number: int | None) -> None:
         """Move the counter of a serial or identity column. None is its START."""
-        identity = identity_of(self.column(name))
+        identity = self.column(name).notes.identity
         if identity is None:
             raise self._wrong_column("55000", name, "has no counter")
         number = identity.start if number is None else number
@@ -291,7 +291,8 @@ class TableDraft:
         if is_deferred:
             self.declared = _noted(self.declared, "deferred", {made.name: own[0]})
         if actions != NO_ACTIONS:
-            self.declared = _noted(self.declared, "actions", {f"{actions} {made.name}": own[0]})
+            note = Actions(made.name, on_update=actions[0], on_delete=actions[1]).note
+            self.declared = _noted(self.declared, "actions", {note: own[0]})
 
     def add_index(
         self,
@@ -408,7 +409,7 @@ def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> D
     `added` maps each value to store, such as a constraint's name, to the column that gets it.
     """
     fields = [
-        each.with_note(note, *each.notes(note), *[name for name in added if added[name] == each.name])
+        each.with_more_notes(note, *[name for name in added if added[name] == each.name])
         for each in declared.fields
     ]
     return replace(declared, fields=tuple(fields))
@@ -426,7 +427,7 @@ def _retyped(identity: Identity, old: Type, new: Type, at: int) -> Identity:
 
 
 def _checked(field: Field, at: int) -> Field:
-    if identity_of(field) is not None:
+    if field.notes.identity is not None:
         return field
     try:
         assigned(default_of(field), field)

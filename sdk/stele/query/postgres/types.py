@@ -242,7 +242,7 @@ def of_field(field: Field) -> Type:
         return type_named("numeric", (field.precision, field.scale))
     if field.items is not None and field.items.type not in ("OBJECT", "ARRAY"):
         return of_field(field.items).array
-    if field.type == "STRING" and field.note("type") == JSON.name:
+    if field.type == "STRING" and field.notes.type == JSON.name:
         return JSON
     return _OF_FIELDS.get(field.type, JSONB)
 

@@ -13,7 +13,7 @@ from stele.query.postgres import casts, mirrors, syntax
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.conflicts import Insertion
 from stele.query.postgres.constraints import Constraints, Unique
-from stele.query.postgres.identity import identity_of, next_numbers
+from stele.query.postgres.identity import next_numbers
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.scopes import Column, Namespace, Relation, Scope, exact, read, result_columns
 from stele.query.postgres.sqlstates import WRONG_TYPE, Invalid, unsupported
@@ -46,7 +46,7 @@ class _WriteAnalyzer:
         self._is_declared = bool(table.declaration and table.declaration.fields)
         declared = table.declaration.fields if table.declaration else ()
         self._fields = {each.name: each for each in declared or _KEY_AND_DATA}
-        self._identities = {each.name: found for each in declared if (found := identity_of(each))}
+        self._identities = {each.name: found for each in declared if (found := each.notes.identity)}
         self._constraints = Constraints(table, tables.values())
         self._related = tuple(map(exact, self._constraints.related))
         self._outer = analyzer.with_queries(node.named, Scope())
