@@ -16,7 +16,7 @@ The row has these results:
   the background.
 
 A start ignores a row that does not match its checksum, and adds the later blocks to the surveys. Backups and
-new members get the row with the database. `steled downgrade` drops it.
+new members get the row with the database.
 """
 
 from __future__ import annotations

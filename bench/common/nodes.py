@@ -152,9 +152,9 @@ class Node:
         options = ("--endpoints", self.http.url, "--timeout-s", limits.WAIT_S)
         return await self.command("stele.cli", *arguments, *options, timeout_s=timeout_s)
 
-    async def steled(self, *arguments: object, code: Code | None = None) -> str:
+    async def steled(self, *arguments: object) -> str:
         """Like `stele`, for the commands that work on a whole store."""
-        return await self.command("node.cli.main", *arguments, code=code, timeout_s=limits.WHOLE_STORE_WAIT_S)
+        return await self.command("node.cli.main", *arguments, timeout_s=limits.WHOLE_STORE_WAIT_S)
 
     async def _watch_memory(self, process: asyncio.subprocess.Process) -> None:
         self.command_memory_bytes = 0

@@ -102,9 +102,6 @@ async def _restart_with(soak: Soak, code: Code) -> str:
     for node in soak.cluster.nodes:
         began_s = soak.record.now_s()
         await soak.stop(node)
-        # The last release has today's store format.
-        if code is soak.previous and soak.plan.previous != limits.SOAK_PREVIOUS_RELEASE:
-            await node.steled("downgrade", node.data, code=soak.current)
         node.code = code
         await soak.cluster.start(node)
         away.append(f"{node.id} {soak.record.now_s() - began_s:.0f} s")

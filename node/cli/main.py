@@ -50,10 +50,6 @@ COMMANDS = {
         "recover_command:recover_app",
         "Make a new cluster of one stopped node, after a majority was lost permanently.",
     ),
-    "downgrade": (
-        "downgrade_command:downgrade",
-        "Convert the data of a stopped node to the format of release 0.6.0, with all writes.",
-    ),
     "receipt-checker": (
         "checker_command:receipt_checker",
         "Print one HTML file with which anybody checks a receipt in a browser, offline.",

@@ -40,10 +40,10 @@ UNTALLIED_FORMATS = (
 """The store formats that lack the counts of erased contents."""
 
 FORMAT_15 = b"stele-store-15"
-"""The last format with the state maps in the default column family. `steled downgrade` writes it."""
+"""The last format with the state maps in the default column family."""
 
 ONE_WAY_FORMATS = (*UNTALLIED_FORMATS, b"stele-store-14")
-"""The formats to which a converted store cannot return."""
+"""The formats before 15. No release can return a converted store to them."""
 
 PREVIOUS_FORMATS = (*ONE_WAY_FORMATS, FORMAT_15)
 """Store formats that `upgrade` converts. Format 14 only lacks some optional fields and kinds of rows."""
@@ -85,11 +85,10 @@ def why_unreadable(engine: Engine, formats: Container[bytes | None] = (STORE_FOR
     return None
 
 
-def upgrade(engine: Engine, progress: Progress = silent, *, with_maps: bool = True) -> None:
+def upgrade(engine: Engine, progress: Progress = silent) -> None:
     """Convert a store of PREVIOUS_FORMATS; leave others as they are. A crash loses nothing.
 
-    This may take minutes. Without `with_maps`, the result lacks the state maps, and only its other rows may
-    be read. Raises DiskSpaceShort, StorageFailed and InvariantBroken.
+    This may take minutes. Raises DiskSpaceShort, StorageFailed and InvariantBroken.
     """
     found = engine.get(keys.FORMAT)
     if found == STORE_FORMAT:
@@ -100,21 +99,18 @@ def upgrade(engine: Engine, progress: Progress = silent, *, with_maps: bool = Tr
     # A store has several rows for each document, so one pass also bounds the rows of the state maps.
     passes = 1 + (found in UNTALLIED_FORMATS) + (found in UNPACKED_FORMATS)
     tally = Tally(progress, passes * engine.rows_estimated)
-    if with_maps:
-        documents = map_conversion.count_old_documents(engine, tally.add)
-        map_conversion.check_room(engine, documents * map_conversion.DOCUMENT_SIZE_BYTES)
-        tally.rows_max = (passes - 1) * engine.rows_estimated + tally.count + documents
+    documents = map_conversion.count_old_documents(engine, tally.add)
+    map_conversion.check_room(engine, documents * map_conversion.DOCUMENT_SIZE_BYTES)
+    tally.rows_max = (passes - 1) * engine.rows_estimated + tally.count + documents
     with reading_rows():
         if found in ONE_WAY_FORMATS:
             _write_format_15(_Reader(engine, tally), found)
-        if with_maps:
-            map_conversion.write_new_maps(engine, tally.add)
+        map_conversion.write_new_maps(engine, tally.add)
     batch = Batch()
     batch.delete_range(*under(keys.SAVED_TREES))
     batch.put(keys.FORMAT, STORE_FORMAT)
     engine.write(batch, sync=True)
-    if with_maps:
-        map_conversion.delete_old_buckets(engine)
+    map_conversion.delete_old_buckets(engine)
 
 
 @contextmanager
@@ -145,14 +141,14 @@ def format_of(path: Path) -> bytes | None:
         return engine.get(keys.FORMAT)
 
 
-def upgrade_closed(path: Path, progress: Progress = silent, *, with_maps: bool = True) -> None:
+def upgrade_closed(path: Path, progress: Progress = silent) -> None:
     """Convert the closed database in `path` to the current format.
 
     Writes nothing unless its format is one of PREVIOUS_FORMATS.
     """
     if format_of(path) in PREVIOUS_FORMATS:
         with closing(Engine(path)) as engine:
-            upgrade(engine, progress, with_maps=with_maps)
+            upgrade(engine, progress)
 
 
 def _count(reader: _Reader, batch: Batch) -> None:

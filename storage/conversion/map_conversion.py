@@ -1,55 +1,42 @@
-"""Convert the state maps between store formats 15 and 16.
+"""Convert the state maps of store format 15 to format 16.
 
 Format 15 and earlier have only buckets, in the default column family. A bucket's key is the first 20-bit
 prefix of the key hashes that it covers, and buckets do not split below depth 20. The buckets may be as of
 different seals. A further row has the size of the journal that all of them have reached.
 
 A start converts to format 16. It stages the old buckets and the sealed blocks that they may lack, compares
-each root, sets the format, and deletes the old buckets. After an interruption, the next start begins again,
-and `steled downgrade` drops the unfinished column family.
-
-`steled downgrade` converts to format 15. It checks the rows, writes them as old buckets, sets the format, and
-drops the family. After an interruption, repeat the command, or start the new release.
+each root, sets the format, and deletes the old buckets. After an interruption, the next start begins again.
+It also cleans up after an interrupted `steled downgrade` of release 0.7.0 or 0.8.0, which leaves old buckets
+in a store of format 16, or the new column family in one of format 15.
 
 Release 0.6.0 cannot open a database that has the family. So a store gets the family only at the first write
-to it, after the check of the free space. `steled fsck` checks a store of format 15 without converting it. A
-follower with data does not convert the maps in an old leader's snapshot, because it computes its own.
+to it, after the check of the free space. `steled fsck` checks a store of format 15 without converting it.
 """
 
 from __future__ import annotations
 
-import struct
 from collections.abc import Callable, Iterator
-from itertools import groupby, islice
+from itertools import islice
 
-from stele.format.state_map import BITS_PER_LEVEL, BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES
+from stele.format.state_map import BUCKET_HEAD_SIZE_BYTES, ROW_SIZE_BYTES
 from storage import keys, limits, rows
 from storage.apply.seal import map_rows_between
 from storage.database import directory
 from storage.database.engine import Engine
 from storage.erasure.erased_ranges import under
 from storage.errors import DiskSpaceShort, InvariantBroken
-from storage.statemap.nodes import HEADS, NodeCache
+from storage.statemap.nodes import NodeCache
 from storage.statemap.state_map import SealedRows, StateMap, StoredNodes
 from storage.statemap.stored import (
-    POSITION_BITS,
-    POSITIONS_END,
     check_root,
-    checked_part,
-    load_tree,
-    rows_of,
 )
 
 BATCH_ROWS = 16_384
 """The documents that a conversion writes in one batch."""
 DOCUMENT_SIZE_BYTES = 100
-"""The space that a document takes in a map of either format, at most."""
+"""The space that a document takes in a map, at most."""
 
-_OLD_LEVEL_MAX = POSITION_BITS // BITS_PER_LEVEL
-_PART_LEVEL = 6
-"""A downgrade reads subtrees of this level. Each has a 4,096th of the documents."""
 _REPLAYED_BLOCKS_MAX = 128
-_old_key = struct.Struct(">cII").pack
 
 Counter = Callable[[int], None]
 """Called with the number of further documents that are done."""
@@ -124,38 +111,6 @@ def _old_rows(engine: Engine, name: str, ledger: rows.LedgerRow, sealed_size: in
     written_size = int.from_bytes(engine.get(_written_key(ledger.number)) or b"")
     for start in range(written_size, sealed_size, _REPLAYED_BLOCKS_MAX):
         yield from map_rows_between(engine, ledger, start, min(start + _REPLAYED_BLOCKS_MAX, sealed_size))
-
-
-def write_old_maps(engine: Engine, count: Counter) -> dict[bytes, bytes]:
-    """Write the buckets of format 15 beside the maps of format 16. Raises InvariantBroken and StorageFailed.
-
-    Returns the further rows that format 15 needs. They must replace the saved trees, which it would misread.
-    """
-    written = {}
-    for name, ledger in _ledgers(engine):
-        number, sealed, position = ledger.number, _newest_seal(engine, name, ledger), 0
-        tree = load_tree(engine, name, number, sealed)
-        while position < POSITIONS_END:
-            buckets, position = checked_part(engine, number, tree, position, _PART_LEVEL)
-            batch = engine.batch()
-            for first, bucket in _old_buckets(buckets):
-                batch.put(_old_key(keys.OLD_BUCKETS, number, first), bucket)
-            engine.write(batch)
-            count(sum(len(each) // ROW_SIZE_BYTES for each in buckets))
-        if sealed is not None:
-            written[_written_key(number)] = rows.U64.pack(sealed.size)
-    return written
-
-
-def _old_buckets(buckets: list[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Join the sorted buckets below depth 20. Yields each bucket with its first 20-bit prefix."""
-    for prefix, group in groupby(
-        buckets, lambda each: int.from_bytes(rows_of(each)[:4]) >> 32 - POSITION_BITS
-    ):
-        parts = list(group)
-        level = min(parts[0][1], _OLD_LEVEL_MAX)
-        shift = BITS_PER_LEVEL * (_OLD_LEVEL_MAX - level)
-        yield prefix >> shift << shift, HEADS[level] + b"".join(map(rows_of, parts))
 
 
 def delete_old_buckets(engine: Engine) -> None:

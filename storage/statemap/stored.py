@@ -66,16 +66,13 @@ def _upper_hashes(disk: Disk, number: int, top: int) -> Iterator[tuple[int, byte
         yield node, sha256(row if row[0] == BUCKET else row[:GROUP_SIZE_BYTES]).digest()
 
 
-def checked_part(
-    disk: Disk, number: int, tree: StateTree, position: int, level_max: int = LEVEL_MAX
-) -> tuple[list[bytes], int]:
+def checked_part(disk: Disk, number: int, tree: StateTree, position: int) -> tuple[list[bytes], int]:
     """Read the subtree at a position from the disk, and check all its rows. Raises InvariantBroken.
 
-    The subtree is that of the tree's leaf, or of its ancestor at `level_max`. Returns the buckets in the
-    order of their keys, and the position after them.
+    The subtree is that of the tree's leaf. Returns the buckets in the order of their keys, and the position
+    after them.
     """
     node = tree.leaf_of((position << 32 - POSITION_BITS).to_bytes(4))
-    node >>= BITS_PER_LEVEL * max(0, level_of(node) - level_max)
     stored = dict(_rows_under(disk, number, node))
     buckets = sorted((row for row in stored.values() if row.startswith(BUCKET_PREFIX)), key=rows_of)
     expected: dict[int, bytes | bytearray] = {}

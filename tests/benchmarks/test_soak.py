@@ -21,7 +21,7 @@ from chaos.checkers.journal import Revision
 from chaos.checkers.leaks import Sample
 from chaos.history import Operation, Write
 from tests.benchmarks.running import cells
-from tests.releases import PREVIOUS, V0_6
+from tests.releases import PREVIOUS
 
 
 def put(second, outcome="ok"):
@@ -237,19 +237,6 @@ async def test_each_node_starts_with_the_other_release(tmp_path, step, name):
     soak.cluster.start.side_effect = lambda node: started.append(node.code.name)
     await step(soak)
     assert started == [name, name]
-
-
-@pytest.mark.parametrize(("release", "commands"), [(V0_6, [("downgrade", "new")]), (PREVIOUS, [])])
-async def test_a_stopped_node_is_downgraded_for_a_release_with_another_format(tmp_path, release, commands):
-    node, done = AsyncMock(exit_status=0), []
-    soak = imitated(tmp_path, node)
-    soak.plan = soak.plan._replace(previous=release)
-    soak.cluster.stop.side_effect = lambda _: done.append("stop")
-    node.steled.side_effect = lambda name, *_, code: done.append((name, code.name))
-    soak.cluster.start.side_effect = lambda _: done.append("start")
-    await steps.upgrade(soak)
-    await steps.rollback(soak)
-    assert done == ["stop", "start", "stop", *commands, "start"]
 
 
 async def test_a_node_that_has_ended_is_a_failure(tmp_path):

@@ -3,13 +3,12 @@
 import json
 import os
 import random
-import shutil
 import signal
 import threading
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from itertools import count, cycle
 
@@ -20,15 +19,12 @@ from storage.check import fsck
 from storage.database import directory
 from tests.cluster.members import LEDGER
 from tests.cluster.powered import Powered
-from tests.house.tree import ROOT
-from tests.releases import V0_4, tree_of
 from tests.waiting import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 CRASHES = int(os.environ.get("TEST_CRASHES", "500"))
 DOCUMENTS = f"/v1/ledgers/{LEDGER}/tables/cars/documents"
-INSTALLING = "installing a snapshot"
 PADDING = json.dumps({"text": "x" * 100_000}).encode()
 WRITE_PAUSE_S = 0.02
 SLOW_DISK_S = 0.002
@@ -76,47 +72,6 @@ class Crashes:
             self._kill("during a snapshot" if is_caught else "after a snapshot", node_id)
             self._restart(node_id)
             installed.result()
-
-    def after_old_snapshot(self, node_id):
-        with self._others_returned(node_id), self._returned(node_id):
-            self._outgrow(node_id)
-            installed = self.members.log(node_id).count(INSTALLING)
-            self._restart(node_id)
-            assert self.members.log(node_id).count(INSTALLING) > installed
-
-    def after_old_repair(self, node_id):
-        with self._others_returned(node_id), self._returned(node_id):
-            self.members.repair(node_id)
-            self._restart(node_id)
-            self.members.until_whole()
-            for aside in directory.unused_databases(self.members.root / node_id):
-                shutil.rmtree(aside)
-
-    def after_old_writes(self, node_id):
-        with self._returned(node_id):
-            self._restart(node_id)
-
-    @contextmanager
-    def _returned(self, node_id):
-        """Inside, the node has the code of 0.4.0, which leaves the mark as it is."""
-        self._crash("under writes", node_id)
-        assert (self.members.root / node_id / "synced").exists()
-        self.members.downgrade(node_id)
-        self.members.code[node_id] = tree_of(V0_4)
-        yield
-        self._crash("of 0.4.0", node_id)
-        self.members.code[node_id] = ROOT
-        self._restart(node_id)
-
-    @contextmanager
-    def _others_returned(self, node_id):
-        """An old node installs only a snapshot of its own format."""
-        with ExitStack() as stack:
-            for other in self.members.http:
-                if other != node_id:
-                    stack.enter_context(self._returned(other))
-                    self._restart(other)
-            yield
 
     def _crash(self, when, *node_ids):
         """A slow disk makes it likely that the crash falls between a write and its sync."""
@@ -209,9 +164,8 @@ def test_no_crash_makes_a_node_refuse_its_store(tmp_path, monkeypatch):
     if not members.disks["n0"].remembers:
         pytest.skip("power cuts need extended attributes")
     crashes = Crashes(members)
-    returns = [crashes.after_old_snapshot, crashes.after_old_repair, crashes.after_old_writes]
     plain = [crashes.of_one, crashes.during_start, crashes.of_all]
-    rounds = cycle([*returns, *[crashes.during_snapshot, *plain * 3] * len(SNAPSHOT_STAGES)])
+    rounds = cycle([crashes.during_snapshot, *plain * 3])
     with members.running():
         members.create(members.settled())
         with writing(members) as acknowledged:

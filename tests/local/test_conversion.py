@@ -1,7 +1,9 @@
 """Clients wait for the conversion of a folder's store, however long it takes."""
 
 import os
+import shutil
 import sys
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -10,23 +12,37 @@ import stele
 from stele.local import folder as files
 from stele.local import launcher
 from stele.wire.errors import FolderUnusable
-from tests.commands import steled
 from tests.local.processes import wait_for_end
+from tests.releases import V0_6, python, tree_of
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
 
+WRITE = """
+import stele, sys
+with stele.open(sys.argv[1]) as ledger:
+    ledger.create_table("cars")
+    ledger.put("cars", "a", {"n": 1})
+"""
+
+
+@pytest.fixture(scope="module")
+def written(tmp_path_factory):
+    """A folder that 0.6.0 has written."""
+    root = tmp_path_factory.mktemp("written")
+    with pytest.MonkeyPatch.context() as patch, tempfile.TemporaryDirectory() as sockets:
+        patch.setenv("STELE_STATE_DIR", str(root / "state"))
+        patch.setenv("STELE_SOCKET_DIR", sockets)
+        python(tree_of(V0_6), "-c", WRITE, root / "books")
+        wait_for_end(root / "books")
+    return root / "books"
+
+
 @pytest.fixture
-def folder(books):
+def folder(books, written):
     """The descriptor of an unused folder with the format of 0.6.0."""
-    with stele.open(books) as ledger:
-        ledger.create_table("cars")
-        ledger.put("cars", "a", {"n": 1})
-    wait_for_end(books)
-    umask = os.umask(0o022)
-    steled("downgrade", books)
-    os.umask(umask)
+    shutil.copytree(written, books)
     descriptor = files.open_folder(books)
     yield descriptor
     os.close(descriptor)
@@ -35,6 +51,13 @@ def folder(books):
 def read(books):
     with stele.open(books) as ledger:
         return ledger.get("cars", "a").data
+
+
+def test_a_conversion_is_logged_once(books, folder, caplog):
+    for _ in range(2):
+        assert read(books) == {"n": 1}
+        wait_for_end(books)
+    assert ["converting the ledger" in each for each in caplog.messages] == [True]
 
 
 def test_a_node_shows_a_conversion_until_it_serves(books, folder):

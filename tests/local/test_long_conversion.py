@@ -13,9 +13,8 @@ import stele
 from stele.client import BlockingClient, Client, FolderUnusable, Unavailable, bridge
 from stele.client.transport import conversion_wait
 from stele.local import folder as files
-from storage.downgrade import downgrade
 from tests.commands import stele as command
-from tests.local.processes import end_node, wait_for_end
+from tests.local.processes import end_node
 from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
@@ -68,7 +67,7 @@ def commanded(books):
     return command("document", "get", "books", "cars", "a", "--local", books, "--timeout-s", TIMEOUT_S).code
 
 
-def test_all_clients_outwait_a_conversion_and_say_how_to_go_back(books, folder, monkeypatch, caplog):
+def test_all_clients_outwait_a_conversion_and_log_it(books, folder, monkeypatch, caplog):
     monkeypatch.setattr(bridge, "BRIDGE_GRACE_S", 0.0)
     clients = (opened, blocking, streamed, commanded)
     with ThreadPoolExecutor(len(clients)) as threads, files.converting(folder):
@@ -79,16 +78,7 @@ def test_all_clients_outwait_a_conversion_and_say_how_to_go_back(books, folder, 
             eventually(lambda: time.monotonic() > late_s, "the timeout passes")
         results = [each.result() for each in calls]
     assert results == [{"n": 1}, {"n": 1}, 1, 0]
-    assert [f"steled downgrade {books}" in each for each in caplog.messages] == [True] * len(clients)
-
-
-def test_a_real_conversion_is_logged_once(books, folder, caplog):
-    opened(books)
-    wait_for_end(books)
-    assert not caplog.messages
-    assert downgrade(books, lambda *_: None)
-    assert opened(books) == {"n": 1}
-    assert ["converting the ledger" in each for each in caplog.messages] == [True]
+    assert [f"converting the ledger in {books}" in each for each in caplog.messages] == [True] * len(clients)
 
 
 def test_a_start_without_a_conversion_times_out(books, folder):

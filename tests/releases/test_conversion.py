@@ -1,4 +1,4 @@
-"""Stores of 0.6.0 are converted and downgraded, and no interruption or damage leads to a wrong state map."""
+"""Stores of 0.6.0 are converted, and no interruption or damage leads to a wrong state map."""
 
 import json
 import random
@@ -11,19 +11,19 @@ import pytest
 
 from storage import keys, limits
 from storage.check import fsck
-from storage.conversion.format_upgrade import FORMAT_15, STORE_FORMAT, format_of, silent
+from storage.conversion import map_conversion
+from storage.conversion.format_upgrade import FORMAT_15, STORE_FORMAT, format_of, upgrade
 from storage.database import directory
 from storage.database.engine import Batch, Engine
-from storage.downgrade import downgrade
 from storage.erasure.erased_ranges import under
 from storage.errors import DiskSpaceShort, InvariantBroken
 from storage.statemap.tree import level_of
 from storage.store import Store
-from tests.releases import V0_6, python, tree_of
+from tests.releases import V0_6, V0_8, python, tree_of
 from tests.releases.programs.proofs import checked_proofs, proofs_of
 from tests.releases.record import PROGRAMS
 from tests.releases.same_bytes.replica import Run, Step
-from tests.releases.test_same_bytes import check_old_map, reported
+from tests.releases.test_same_bytes import reported
 from tests.storage.driver import LEDGER, Driver, committed
 
 pytestmark = pytest.mark.system
@@ -47,6 +47,16 @@ class Written(NamedTuple):
     def copy(self, folder):
         old, new = (shutil.copytree(each, folder / each.name) for each in (self.old, self.new))
         return Written(old, new, self.proofs)
+
+
+def check_old_map(rows, number, ending):
+    """A kill must leave both stored and dirty buckets, and a clean stop a saved tree."""
+    last_seal = max(key for key in rows if key.startswith(keys.of_ledger(b"Z", number)))
+    sealed_size = int.from_bytes(last_seal[-8:])
+    if ending == "kill":
+        assert 0 < int.from_bytes(rows[keys.of_ledger(keys.SAVED_TREES, number)]) < sealed_size
+    else:
+        assert any(key.startswith(keys.saved_tree(number, sealed_size)) for key in rows)
 
 
 def write(folder, seals, ending):
@@ -106,48 +116,55 @@ def check_with_release(data_dirs, written):
 
 
 @pytest.mark.parametrize("kind", ["killed", "stopped", "young"])
-def test_a_conversion_gives_the_rows_of_a_replay_and_a_downgrade_the_same_proofs(kind, request, tmp_path):
+def test_a_conversion_gives_the_rows_of_a_replay(kind, request, tmp_path):
     written = request.getfixturevalue(kind).copy(tmp_path)
     check_converted(written.old, written)
     assert fsck.check(written.old).findings == []
     assert max(level_of(keys.node_of(key)) for key in rows_in(written.old, keys.STATE_NODES)) >= 12
-    assert downgrade(written.old, silent)
-    assert downgrade(written.new, silent)
-    check_with_release([written.old, written.new], written)
 
 
-def test_a_downgrade_writes_the_buckets_of_the_release(stopped, tmp_path):
+def test_a_replay_in_several_parts_skips_no_block(stopped, tmp_path, monkeypatch):
     written = stopped.copy(tmp_path)
-    downgrade(written.new, silent)
-    assert rows_in(written.new, keys.OLD_BUCKETS, keys.STATE_NODES) == rows_in(written.old, keys.OLD_BUCKETS)
+    monkeypatch.setattr(map_conversion, "_REPLAYED_BLOCKS_MAX", 3)
+    with closing(Engine(written.old / directory.STORE)) as engine:
+        batch = engine.batch()
+        for kind in (keys.OLD_BUCKETS, keys.SAVED_TREES):  # As after a kill before the first write-back.
+            batch.delete_range(*under(kind))
+        engine.write(batch)
+        upgrade(engine)
+    check_converted(written.old, written)
+
+
+def test_a_conversion_leaves_no_saved_tree_of_format_15(stopped, tmp_path):
+    """Such a tree has another depth, so fsck would report it in a converted backup."""
+    path = stopped.copy(tmp_path).old
+    assert rows_in(path, keys.SAVED_TREES)
+    with closing(Engine(path / directory.STORE)) as engine:
+        upgrade(engine)
+    assert not rows_in(path, keys.SAVED_TREES)
 
 
 @pytest.mark.parametrize("fault", ["kill", "full-disk"])
 @pytest.mark.parametrize("action", ["upgrade", "downgrade"])
-def test_either_version_continues_after_an_interruption_at_any_write(action, fault, killed, tmp_path):
-    source = killed.old if action == "upgrade" else killed.new
-    python(None, PROGRAMS / "interrupted.py", action, fault, source, tmp_path / "interrupted")
+def test_a_store_opens_after_an_interruption_at_any_write(action, fault, killed, tmp_path):
+    tree, source = (None, killed.old) if action == "upgrade" else (tree_of(V0_8), killed.new)
+    python(tree, PROGRAMS / "interrupted.py", action, fault, source, tmp_path / "interrupted")
     interrupted = sorted((tmp_path / "interrupted").iterdir())
     assert len(interrupted) > 8
     formats = set()
     for each in interrupted:
-        copy = shutil.copytree(each, tmp_path / "started" / each.name)
-        formats.add(format_of(copy / directory.STORE))
-        check_converted(copy, killed)
-        downgrade(each, silent)
+        formats.add(format_of(each / directory.STORE))
+        check_converted(each, killed)
     assert formats == {FORMAT_15, STORE_FORMAT}
-    check_with_release(interrupted, killed)
 
 
 def test_too_little_space_is_refused_before_anything_changes(stopped, tmp_path, monkeypatch):
     written = stopped.copy(tmp_path)
-    before = rows_in(written.old), rows_in(written.new)
+    before = rows_in(written.old)
     monkeypatch.setattr(directory, "free_size_bytes", lambda _: limits.START_DISK_FREE_SIZE_BYTES_MIN + 1000)
     with pytest.raises(DiskSpaceShort, match="conversion"):
         Store.open(written.old)
-    with pytest.raises(DiskSpaceShort, match="conversion"):
-        downgrade(written.new, silent)
-    assert (rows_in(written.old), rows_in(written.new)) == before
+    assert rows_in(written.old) == before
     check_with_release([written.old], written)
 
 
@@ -171,19 +188,13 @@ def damage(data_dir, kind, how):
 
 
 @pytest.mark.parametrize("how", DAMAGES)
-def test_a_damaged_map_is_neither_converted_nor_downgraded(how, stopped, tmp_path):
+def test_a_damaged_map_is_not_converted(how, stopped, tmp_path):
     written = stopped.copy(tmp_path)
     damage(written.old, keys.OLD_BUCKETS, how)
     with pytest.raises(InvariantBroken):
         Store.open(written.old)
     assert format_of(written.old / directory.STORE) == FORMAT_15
     assert [each.where for each in fsck.check(written.old).findings] == [f"ledger {LEDGER!r} state map"]
-
-    damage(written.new, keys.STATE_NODES, how)
-    with pytest.raises(InvariantBroken):
-        downgrade(written.new, silent)
-    assert format_of(written.new / directory.STORE) == STORE_FORMAT
-    assert fsck.check(written.new).findings
 
 
 def test_fsck_changes_no_file_of_an_unconverted_store(killed, tmp_path):

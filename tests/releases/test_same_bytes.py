@@ -1,7 +1,6 @@
-"""The state machines of a release and of this version make the same bytes from the same entries.
+"""The state machines of the last release and of this version make the same bytes from the same entries.
 
 Each version has a store. After every kill or clean stop, the versions exchange their stores and continue.
-Beside 0.6.0, one store is then converted, and the other is downgraded.
 """
 
 import random
@@ -13,19 +12,13 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from storage import keys
 from storage.commands import decode_group
-from storage.conversion.format_upgrade import silent
-from storage.database import directory
-from storage.database.engine import Engine
-from storage.downgrade import downgrade
-from storage.erasure.erased_ranges import under
 from storage.store import Store
 from tests.forks import environment_of
 from tests.house.tree import ROOT
-from tests.releases import V0_6, V0_8, python_command, tree_of
+from tests.releases import PREVIOUS, python_command, tree_of
 from tests.releases.same_bytes import replica
-from tests.releases.same_bytes.entries import MAIN, TABLES, Entries
+from tests.releases.same_bytes.entries import TABLES, Entries
 from tests.releases.same_bytes.replica import Report, Run, Step
 
 pytestmark = pytest.mark.system
@@ -49,36 +42,23 @@ COMMITS = {
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(each, marks=pytest.mark.extended) for each in range(1, 6))]
 )
-@pytest.mark.parametrize("release", [V0_8, V0_6])
-def test_both_versions_make_the_same_bytes_and_open_each_others_stores(release, seed, tmp_path):
-    runs, main_number = drawn(random.Random(seed), tmp_path / "leader")
+def test_both_versions_make_the_same_bytes_and_open_each_others_stores(seed, tmp_path):
+    runs = drawn(random.Random(seed), tmp_path / "leader")
     stores = [tmp_path / "first", tmp_path / "second"]
     for run in runs:
-        old, new = reported(tree_of(release), stores[0], run), reported(ROOT, stores[1], run)
+        old, new = reported(tree_of(PREVIOUS), stores[0], run), reported(ROOT, stores[1], run)
         assert [*new.entries] == [*old.entries] == [*range(run.reported + 1, len(run.steps) + 1)]
         for index, seen in old.entries.items():
             assert new.entries[index] == seen, f"entry {index}: {decode_group(run.steps[index - 1].payload)}"[
                 :4000
             ]
         for key in sorted(old.rows.keys() | new.rows.keys()):
-            if release == V0_8 or is_shared(key):
-                assert new.rows.get(key) == old.rows.get(key), f"row {key} after entry {len(run.steps)}"
-        if release == V0_6:
-            check_old_map(old.rows, main_number, run.ending)
-            check_downgrade(stores[1], old.rows, run.ending)
+            assert new.rows.get(key) == old.rows.get(key), f"row {key} after entry {len(run.steps)}"
         stores.reverse()
 
 
-def check_downgrade(path, old_rows, ending):
-    assert downgrade(path, silent)
-    if ending == "close":
-        with closing(Engine(path / directory.STORE, read_only=True)) as engine:
-            buckets = dict(engine.scan(*under(keys.OLD_BUCKETS)))
-        assert buckets == {key: row for key, row in old_rows.items() if key.startswith(keys.OLD_BUCKETS)}
-
-
 def drawn(rng, path):
-    """The work of each pair of processes, and the number of the main ledger."""
+    """The work of each pair of processes."""
     runs, steps = [], []
     with closing(Store.open(path)) as store:
         entries = Entries(rng, store)
@@ -91,8 +71,8 @@ def drawn(rng, path):
         unreached = (REFUSALS | COMMITS) - entries.reached.keys()
         assert not unreached
         assert not entries.malformed
-        # The last processes check the stores, and write back all buckets.
-        return [*runs, Run(steps, len(steps), "close")], store.ledger(MAIN).number
+        # The last processes check the stores.
+        return [*runs, Run(steps, len(steps), "close")]
 
 
 def reported(tree, path, run):
@@ -104,18 +84,3 @@ def reported(tree, path, run):
     assert Path(report.code).parents[1] == tree
     assert not report.findings, f"fsck of {tree} after entry {run.reported}"
     return report
-
-
-def is_shared(key):
-    """Whether both formats have a row. They store the state maps differently."""
-    return key != keys.FORMAT and not key.startswith((keys.OLD_BUCKETS, keys.STATE_NODES, keys.SAVED_TREES))
-
-
-def check_old_map(rows, number, ending):
-    """A kill must leave both stored and dirty buckets, and a clean stop a saved tree."""
-    last_seal = max(key for key in rows if key.startswith(keys.of_ledger(b"Z", number)))
-    sealed_size = int.from_bytes(last_seal[-8:])
-    if ending == "kill":
-        assert 0 < int.from_bytes(rows[keys.of_ledger(keys.SAVED_TREES, number)]) < sealed_size
-    else:
-        assert any(key.startswith(keys.saved_tree(number, sealed_size)) for key in rows)

@@ -9,10 +9,7 @@ from stele.rules.declaration import Declaration, Field
 from storage import keys, limits
 from storage.check.fsck import check
 from storage.commands import BuildIndex, DropLedger, Erase, SetLedger
-from storage.conversion.format_upgrade import silent
-from storage.database import directory
 from storage.database.engine import Engine
-from storage.downgrade import downgrade
 from storage.erasure.erased_ranges import under
 from storage.errors import StorageFailed
 from storage.learned import Learned, load_learned, save_learned
@@ -190,14 +187,11 @@ def test_a_snapshot_keeps_the_row_that_belongs_to_the_files(driver, other, tmp_p
     assert index_of(driver).survey.contents[0].has_number_texts
 
 
-def test_fsck_accepts_the_row_and_a_downgrade_drops_it(driver):
+def test_fsck_accepts_the_row(driver):
     add_index(driver)
     save(driver)
     driver.store.close()
     assert not check(driver.path).findings
-    assert downgrade(driver.path, silent)
-    with closing(Engine(driver.path / directory.STORE, read_only=True)) as engine:
-        assert not list(engine.scan(*under(keys.LEARNED)))
     driver.store = Store.open(driver.path)
 
 

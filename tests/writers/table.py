@@ -424,7 +424,6 @@ NOT_RUN = {
     "stele witness": "is a server, which locks its folder",
     "steled check-backup": "writes only a temporary folder",
     "steled demo": "is a server, which locks its folder",
-    "steled downgrade": "works on a node's store, under its lock",
     "steled keys create": "writes to an HSM",
     "steled keys remove-former": "changes the keys of a running node",
     "steled keys rotate-replica": "changes the keys of a running node",

@@ -19,10 +19,8 @@ from storage.check import fsck
 from storage.check.findings import no_progress
 from storage.conversion.format_upgrade import silent
 from storage.database import directory
-from storage.downgrade import downgrade
 from storage.errors import RecoveryNeeded, StoreDamaged, StoreRemoved
 from storage.store import Store
-from tests.commands import steled
 from tests.node.served import ServedNode
 
 pytestmark = pytest.mark.system
@@ -79,12 +77,6 @@ def test_a_backup_votes_only_after_a_successful_recovery(config, running):
     assert starts_with_data(config)
 
 
-def test_a_downgrade_does_not_let_a_backup_vote(config, running):
-    steled("downgrade", config.data_dir)
-    with pytest.raises(RecoveryNeeded):
-        starts_with_data(config)
-
-
 def test_a_backup_that_an_earlier_release_has_started_still_starts(config, running):
     Store.open(config.data_dir, ignore_mark=True).close()
     assert starts_with_data(config)
@@ -100,8 +92,6 @@ def test_a_store_behind_its_mark_can_be_repaired_or_recovered(config, tmp_path):
     older.rename(database)
     with pytest.raises(NotRecovered):
         recover(ServedNode(tmp_path, {"cluster": "other"}).config, "a slip", lambda: None)
-    with pytest.raises(StoreDamaged, match="lost synced writes"):
-        downgrade(config.data_dir, silent)
     with pytest.raises(StoreDamaged):
         starts_with_data(config)
     aside, _ = repair(shutil.copytree(config.data_dir, tmp_path / "copy"), force=False, progress=no_progress)

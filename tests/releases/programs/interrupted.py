@@ -1,6 +1,7 @@
 """Interrupt a conversion after each of its writes: `interrupted.py ACTION FAULT DATA_DIR FOLDER`.
 
-Each attempt has a process of its own, and a copy of the data directory in the folder.
+Each attempt has a process of its own, and a copy of the data directory in the folder. The action
+`downgrade` needs the code of 0.8.0.
 """
 
 import os
@@ -8,12 +9,10 @@ import resource
 import shutil
 import signal
 import sys
+from importlib import import_module
 from pathlib import Path
 
-from storage.conversion import map_conversion
-from storage.conversion.format_upgrade import silent
 from storage.database.engine import Engine
-from storage.downgrade import downgrade
 from storage.errors import StorageFailed
 from storage.store import Store
 
@@ -31,7 +30,17 @@ def fill_disk():
     resource.setrlimit(resource.RLIMIT_FSIZE, (0, 0))
 
 
-ACTIONS = {"upgrade": Store.open, "downgrade": lambda path: downgrade(path, silent)}
+def upgrade(path):
+    import_module("storage.conversion.map_conversion").BATCH_ROWS = 400
+    Store.open(path)
+
+
+def downgrade(path):
+    import_module("storage.versions.map_conversion")._PART_LEVEL = 1
+    import_module("storage.versions.downgrade").downgrade(path, lambda *_: None)
+
+
+ACTIONS = {"upgrade": upgrade, "downgrade": downgrade}
 FAULTS = {"kill": kill, "full-disk": fill_disk}
 
 
@@ -59,7 +68,6 @@ def attempt(action, fault, path, last_step):
 
 
 def main(action, fault, source, folder):
-    map_conversion.BATCH_ROWS, map_conversion._PART_LEVEL = 400, 1
     for step in range(1, STEPS_MAX):
         path = shutil.copytree(source, Path(folder, str(step)))
         if os.fork() == 0:

@@ -6,7 +6,6 @@ import asyncio
 import logging
 import math
 import os
-import shlex
 import time
 from collections.abc import Coroutine
 from contextlib import ExitStack, suppress
@@ -61,10 +60,8 @@ class ConversionWait:
         if self._is_converting():
             if self.seen_s == -math.inf:
                 _logger.warning(
-                    "converting the ledger in %s to the format of this release, which can take minutes. "
-                    "To return to release 0.6.0, close the ledger and run: steled downgrade %s",
+                    "converting the ledger in %s to the format of this release, which can take minutes",
                     self._path,
-                    shlex.quote(str(self._path)),
                 )
             self._check_progress(now_s)
             self.seen_s = now_s
