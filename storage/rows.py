@@ -453,7 +453,7 @@ def legacy_refusal(tx: bytes) -> FirstAnswer:
     """Build the idempotency record for a request that was refused under store format 5.
 
     That format also refused all retries of the request. The record's key is the untruncated hash of the
-    idempotency key, and only apply/undated.py reads it.
+    idempotency key, and only conversion/undated.py reads it.
     """
     return FirstAnswer(b"", None, tx)
 

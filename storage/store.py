@@ -25,6 +25,7 @@ from storage.approval_requests import ApprovalRequest, decode_request
 from storage.attachments import StoredFiles, files_table
 from storage.commands import CreateTable, UndropTable
 from storage.conversion.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
+from storage.conversion.undated import apply_undated
 from storage.database import directory
 from storage.database.cache_sizes import OF_TOOLS, CacheSizes
 from storage.database.engine import Batch, Engine, RaftRows
@@ -121,7 +122,7 @@ class Store:
     def __init__(self, engine: Engine, lock: directory.DirectoryLock) -> None:
         self._lock = lock
         self.engine = engine
-        self.machine = LedgerMachine(engine)
+        self.machine = LedgerMachine(engine, apply_undated)
         for state in self.machine.ledgers.values():
             restore_surveys(engine, state)
         self.raft_rows: RaftRows = engine.raft_rows

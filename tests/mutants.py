@@ -40,7 +40,7 @@ VERIFY_TESTS = """
 AREAS = {  # the number of mutants, the code, and the arguments of pytest
     "verify": (150, "sdk/stele/verify sdk/stele/rules", VERIFY_TESTS),
     "raft": (75, "consensus/raft", "tests/consensus"),
-    "apply": (75, "storage/apply", "tests/storage tests/releases/test_undated_formats.py"),
+    "apply": (75, "storage/apply storage/conversion", "tests/storage tests/releases/test_undated_formats.py"),
 }
 SHARING_A_NODE = ("tests/client/", "tests/node/")
 PYTEST = ["-q", "-p", "no:cacheprovider", "-m", "not (system or extended or slow)"]

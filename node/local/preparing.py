@@ -12,7 +12,7 @@ import msgspec
 
 from node.trust.keys.signing_keys import create_log_key
 from stele.common.drafts import is_draft
-from stele.common.files import write_private
+from stele.common.files import sync_directory, write_private
 from stele.local import new_cluster_name
 from stele.local.folder import IDENTITY, KEYS, Identity, read_identity
 from stele.local.remembered import RememberedFolder
@@ -99,7 +99,7 @@ def finish(identity: Identity, policy: str) -> None:
     write_private(_UNFINISHED, msgspec.json.encode(msgspec.structs.replace(identity, policy=policy)))
     _UNFINISHED.rename(IDENTITY)
     for each in (KEYS, HERE, HERE / os.pardir):
-        directory.sync_directory(each)
+        sync_directory(each)
 
 
 def _begin(new_ledger: str) -> Identity:

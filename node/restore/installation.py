@@ -20,7 +20,7 @@ from node.restore.rehearsals import Rehearsal
 from node.upkeep.recovery import NotRecovered, check_recoverable, unproved_recoveries
 from node.upkeep.restored import RESTORE_RECORD
 from stele.backup.chains import Source
-from stele.common.files import write_private
+from stele.common.files import sync_directory, write_private
 from stele.encryption import Identities
 from stele.format.times import format_time
 from stele.verify.policy import TrustPolicy
@@ -87,7 +87,7 @@ class Installation:
             directory.sync_tree(store)
             store.rename(data_dir / directory.STORE)
         directory.remove(work)
-        directory.sync_directory(data_dir)
+        sync_directory(data_dir)
         return lines
 
     def _checked(self, folder: Path, later: LaterActs | None, show: Progress) -> list[str]:

@@ -30,6 +30,7 @@ from node.upkeep.restored_indexes import rebuild_unique_indexes
 from node.upkeep.retention_expiry import check_time
 from node.upkeep.store_watch import check_store_not_lost
 from stele.backup.mark import RESTORE_MARK
+from stele.common.files import sync_directory
 from stele.format.canonical import canonicalize
 from stele.format.names import OWN_LEDGERS
 from stele.format.times import format_time, parse_time
@@ -193,7 +194,7 @@ def recover(
         if rebuilt is None:
             store.raft_rows.keep_mark(data_dir)
         (data_dir / directory.STORE / RESTORE_MARK).unlink(missing_ok=True)
-        directory.sync_directory(data_dir / directory.STORE)
+        sync_directory(data_dir / directory.STORE)
     finally:
         store.close()
     shared = {each.name: each.size - 1 for each in ledgers}

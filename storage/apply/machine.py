@@ -43,7 +43,6 @@ from storage.apply.retention_checks import (
 from storage.apply.seal import forget_unsealed, seal, seal_due, work_ahead
 from storage.apply.transact import refusal, transact
 from storage.apply.transition import Dispute, Transition
-from storage.apply.undated import UndatedEntry
 from storage.apply.well_formed import malformed
 from storage.commands import (
     BuildIndex,
@@ -83,12 +82,22 @@ _ID_USED = Refused("transaction-id-used", "another transaction has this id; noth
 
 LedgerAct = CreateLedger | Import | SetLedger | MoveLedger | DropLedger
 
+ApplyCommand = Callable[[Transition, Command, int], Outcome]
+ApplyUndated = Callable[
+    [Transition, UndatedGroup, int, Mapping[str, LedgerState], ApplyCommand], list[Outcome]
+]
+"""Applies an entry of store format 5 or 6 (storage/conversion/undated.py)."""
+
 
 class LedgerMachine:
-    """Applies Raft entries to the store. Satisfies `consensus.replica.StateMachine`."""
+    """Applies Raft entries to the store. Satisfies `consensus.replica.StateMachine`.
 
-    def __init__(self, disk: Disk) -> None:
+    Only a disk whose log cannot have undated entries may do without `apply_undated`.
+    """
+
+    def __init__(self, disk: Disk, apply_undated: ApplyUndated | None = None) -> None:
         self.disk = disk
+        self._apply_undated = apply_undated
         self._map_cache = NodeCache(disk.cache_sizes.buckets_size_bytes)
         self._ahead_of_disk = False
         self.ledgers: dict[str, LedgerState] = load_ledgers(disk, self._map_cache)
@@ -135,16 +144,15 @@ class LedgerMachine:
             raise InvariantBroken(f"entry {index} is not a group of commands: {error}") from error
         if group.at > limits.IMPORTED_TIME_US_MAX:  # No block could follow, not even that of a recovery.
             raise InvariantBroken(f"entry {index} is dated after the year 8940")
-        if isinstance(group, UndatedGroup) and self.required_version:
+        if isinstance(group, UndatedGroup) and (self.required_version or not self._apply_undated):
             raise InvariantBroken(f"entry {index} has no time, but follows entries of a newer version")
         self._ahead_of_disk = True
         transition = Transition(self.disk, group.at)
         transition.check_time, transition.legacy = self.check_time, legacy_at(self.required_version)
         transition.earliest_at = self.earliest_at(group.at)
         transition.stored.prefetch(group.commands, self.ledgers)
-        if isinstance(group, UndatedGroup):
-            entry = UndatedEntry(transition, index, self._apply_command)
-            outcomes = [entry.apply(self.ledgers.get(each.ledger), each) for each in group.commands]
+        if isinstance(group, UndatedGroup) and self._apply_undated:
+            outcomes = self._apply_undated(transition, group, index, self.ledgers, self._apply_command)
         else:
             outcomes = [self._apply_command(transition, command, index) for command in group.commands]
         seal_due(transition)

@@ -1,1 +1,1 @@
-"""Converts the stores of earlier formats to the current one."""
+"""Converts the stores of earlier formats to the current one, and applies the entries left in their logs."""

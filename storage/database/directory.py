@@ -37,7 +37,7 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from pathlib import Path
 
-from stele.common.files import owned_by_other
+from stele.common.files import owned_by_other, sync_directory
 from storage import limits
 from storage.errors import (
     DiskSpaceShort,
@@ -49,6 +49,7 @@ from storage.errors import (
     StoreDamaged,
     StoreInUse,
 )
+from storage.versions.earlier_checks import found_checks, is_earlier_check, remove_found_checks
 
 STORE = "store"
 SYNCED = "synced"
@@ -85,9 +86,6 @@ CHECK_PREFIX = "LOCK."
 Every release takes such a name for a file of RocksDB, and so deletes the folder with the copy.
 """
 
-_EARLIER_CHECK = "tmp" + "[a-z0-9_]" * 8
-"""A glob for the names that releases up to 0.7.0 gave such a folder. It links a table, with its contents."""
-
 _STAGED = tuple(f"{name}.tmp" for name in (CHECKPOINT, BACKUP, COMPLETING))
 
 COPIES = (CHECKPOINT, BACKUP, RECEIVED, COMPLETING, NEXT, FORMER, *_STAGED)
@@ -97,15 +95,6 @@ Step = Callable[[str], None]
 
 def nothing(_step: str) -> None:
     """The default hook before each step of a database swap. Tests pass one that stops the process."""
-
-
-def sync_directory(path: Path) -> None:
-    """Syncs creations, renames and deletions in `path`. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def sync_tree(path: Path) -> None:
@@ -130,7 +119,7 @@ def remove_copy(folder: Path) -> None:
     foreign = [
         each
         for each in folder.glob("*")
-        if not _FILE_OF_ROCKSDB.fullmatch(each.name) and not _is_earlier_check(each)
+        if not _FILE_OF_ROCKSDB.fullmatch(each.name) and not is_earlier_check(each)
     ]
     if foreign and not folder.is_symlink():  # `remove` refuses a link, and leaves its target alone.
         saved = Path(tempfile.mkdtemp(prefix=f"{FOUND}{folder.name}-", dir=folder.parent))
@@ -141,38 +130,6 @@ def remove_copy(folder: Path) -> None:
             "%s is a temporary folder of the node, so your files there were moved to %s", folder, saved
         )
     remove(folder)
-
-
-def _is_earlier_check(folder: Path) -> bool:
-    """Whether a folder is only an earlier release's check of a table. An operator's may have such a name."""
-    if not folder.match(_EARLIER_CHECK) or folder.is_symlink() or not folder.is_dir():
-        return False
-    if not os.access(folder, os.R_OK | os.W_OK | os.X_OK):
-        return False
-    # RocksDB's repair moves files into lost/. Unlike a database, a check has no write-ahead log.
-    files = [each for each in folder.rglob("*") if each != folder / "lost"]
-    suffixes = [each.suffix for each in files]
-    return (
-        all(_FILE_OF_ROCKSDB.fullmatch(each.name) and each.name != TAG for each in files)
-        and suffixes.count(".sst") <= 1
-        and ".log" not in suffixes
-    )
-
-
-def _found_checks(path: Path) -> list[Path]:
-    """The folders in found-…/ that may be checks, which releases 0.6.0 and 0.7.0 took for an operator's."""
-    return [each for name in (CHECKPOINT, BACKUP) for each in path.glob(f"{FOUND}{name}-*/{_EARLIER_CHECK}")]
-
-
-def _remove_found_checks(path: Path) -> None:
-    for folder in filter(_is_earlier_check, _found_checks(path)):
-        remove(folder)
-        sync_directory(folder.parent)  # Erasures may now be reported as complete.
-        logging.getLogger(__name__).info(
-            "deleted %s, which an interrupted backup or snapshot had left", folder
-        )
-        if not folder.parent.is_symlink() and not any(folder.parent.iterdir()):
-            folder.parent.rmdir()
 
 
 def free_size_bytes(path: Path) -> int:
@@ -308,7 +265,7 @@ def prepare(path: Path, step: Step = nothing) -> Path:
         remove(path / leftover)
     for leftover in (CHECKPOINT, BACKUP, *_STAGED):
         remove_copy(path / leftover)
-    _remove_found_checks(path)
+    remove_found_checks(path)
     return path / STORE
 
 
@@ -390,7 +347,7 @@ def unused_databases(path: Path) -> list[Path]:
     """
     folders = [each for each in path.iterdir() if each.name not in (STORE, *COPIES)]
     own = [each for each in folders if is_aside(each) or each.name.startswith((FOUND, RESTORING))]
-    found = {each for each in (*folders, *_found_checks(path)) if each.is_dir() and _has_contents(each)}
+    found = {each for each in (*folders, *found_checks(path)) if each.is_dir() and _has_contents(each)}
     # Only the node's own folders are searched in depth, because others may belong to another ledger.
     for folder in own:
         nested = [Path(each) for each, _, files in os.walk(folder) if _is_database(Path(each), files)]

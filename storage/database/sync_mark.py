@@ -23,6 +23,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
 
+from stele.common.files import sync_directory
 from storage.database import directory
 from storage.database.failures import failure
 from storage.database.system import sync_data
@@ -165,11 +166,11 @@ class SyncMark:
         try:
             self.record(synced)
             self.sync()
-            directory.sync_directory(data_dir)
+            sync_directory(data_dir)
             # The tag comes last, so that it never makes the mark of a former database valid.
             if not (self._database / directory.TAG).exists():
                 (self._database / directory.TAG).touch()
-                directory.sync_directory(self._database)
+                sync_directory(self._database)
         except BaseException:
             self.close()
             raise

@@ -1,1 +1,1 @@
-"""The versions of the protocol: which commands each has, and how earlier ones differ."""
+"""The versions of the protocol, and what earlier releases have left in a data directory."""

@@ -2,7 +2,7 @@
 
 All replicas must make the same blocks, so a change of apply takes effect only once the log requires its
 version. Apply and the checks of snapshots ask this module, and compare no versions themselves.
-storage/apply/undated.py applies the entries of store formats 5 and 6.
+storage/conversion/undated.py applies the entries of store formats 5 and 6.
 """
 
 from __future__ import annotations

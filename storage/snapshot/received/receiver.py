@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from stele.common.files import replacing
+from stele.common.files import replacing, sync_directory
 from storage.check.findings import Progress, no_progress
 from storage.database import directory
 from storage.database.directory import Step, nothing
@@ -153,7 +153,7 @@ class ReceivedSnapshot:
             self._sync_file()
             if self._created:
                 directory.sync_tree(self._path)
-                directory.sync_directory(self._data_dir)
+                sync_directory(self._data_dir)
                 self._created = False
         except BaseException:
             self.discard()

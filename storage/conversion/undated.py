@@ -7,7 +7,7 @@ current format. The clients of these entries are gone, so the reason for a refus
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Mapping, Sequence
 from hashlib import sha256
 from itertools import chain, islice, takewhile
 
@@ -15,10 +15,11 @@ from stele.format.erasure import Erasure, version_ranges
 from storage import keys, rows
 from storage.apply.appending import append_block
 from storage.apply.erasure import commit_erasure, find_table
+from storage.apply.machine import ApplyCommand
 from storage.apply.transact import missing_documents
 from storage.apply.transition import Transition
 from storage.apply.well_formed import malformed
-from storage.commands import Command, Condition, Erase, Operation, Transact
+from storage.commands import Command, Condition, Erase, Operation, Transact, UndatedGroup
 from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState, TableState
 from storage.outcomes import Committed, Outcome, Refused
@@ -31,12 +32,20 @@ _REFUSED = Refused("condition-failed", "the request was refused during an upgrad
 _KEY_USED = Refused("idempotency-key-reused", "the idempotency key was used before")
 
 
-class UndatedEntry:
-    """Applies one Raft entry of store format 5 or 6. `apply_current` is the normal command handler."""
+def apply_undated(
+    transition: Transition,
+    group: UndatedGroup,
+    index: int,
+    ledgers: Mapping[str, LedgerState],
+    apply_current: ApplyCommand,
+) -> list[Outcome]:
+    """Apply one Raft entry of store format 5 or 6. `apply_current` is the normal command handler."""
+    entry = _UndatedEntry(transition, index, apply_current)
+    return [entry.apply(ledgers.get(each.ledger), each) for each in group.commands]
 
-    def __init__(
-        self, transition: Transition, index: int, apply_current: Callable[[Transition, Command, int], Outcome]
-    ) -> None:
+
+class _UndatedEntry:
+    def __init__(self, transition: Transition, index: int, apply_current: ApplyCommand) -> None:
         self._transition = transition
         self._index = index
         self._apply_current = apply_current
