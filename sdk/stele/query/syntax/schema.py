@@ -58,7 +58,7 @@ def quoted(text: str) -> str:
 _PLAIN = re.compile(r"[^\W\d]\w*").fullmatch
 
 
-class Table(msgspec.Struct, frozen=True, array_like=True):
+class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     """A table that the sender may read, write or both, and its indexes that are ready.
 
     `documents` is the approximate number of documents, or the exact one if `is_counted`. A dropped table can
