@@ -80,9 +80,6 @@ class AsksCosignatures(Protocol):
     @property
     def cosigners(self) -> str: ...
 
-    @property
-    def witnesses(self) -> str: ...
-
 
 class Shared:
     """Caches the proofs of a ledger's state root and tables, for reuse by all proofs at `size` blocks."""
@@ -229,7 +226,7 @@ class Proofs:
         cosignatures. Then `make` is called again. Raises Problem (not-cosigned), LedgerUnknown,
         LedgerReplaced, and what `make` raises.
         """
-        demand, ledger_id = _demand_of(query, self.witnessing), self.store.id_of(ledger)
+        demand, ledger_id = _demand_of(query), self.store.id_of(ledger)
         loop = asyncio.get_running_loop()
         until_s = loop.time() + self._timeout_s(demand)
         while True:
@@ -247,7 +244,7 @@ class Proofs:
 
         Raises Problem, NotSealed, LedgerUnknown, and LedgerReplaced.
         """
-        demand, ledger_id = _demand_of(query, self.witnessing), self.store.id_of(ledger)
+        demand, ledger_id = _demand_of(query), self.store.id_of(ledger)
         sealed = await self.views.sealing.covering(ledger, 0)
         if demand == NO_DEMAND:
             return await self.signing.checkpoint(ledger, sealed)
@@ -319,18 +316,12 @@ def _slice_s(until_s: float) -> float:
     return max(min(PROOF_COSIGNATURES_TIMEOUT_S, until_s - asyncio.get_running_loop().time()), 0.0)
 
 
-def _demand_of(query: AsksCosignatures, witnessing: Witnessing) -> Demand:
+def _demand_of(query: AsksCosignatures) -> Demand:
     """The cosignatures that a request asks for. Raises Problem."""
-    cosigners = query.cosigners
-    for name in set(query.witnesses.split(",")) - {""}:
-        ids = ",".join(each.hex() for each in witnessing.key_ids_named(name))
-        if not ids:
-            raise Problem("invalid-parameter", f"witnesses_file has no witness {name!r}", field="witnesses")
-        cosigners = f"2({cosigners},1({ids}))" if cosigners else f"1({ids})"
-    if not cosigners:
+    if not query.cosigners:
         return Demand(query.cosignatures)
     try:
-        return Demand(query.cosignatures, CosignerQuorum.parse(cosigners))
+        return Demand(query.cosignatures, CosignerQuorum.parse(query.cosigners))
     except QuorumInvalid as error:
         raise Problem("invalid-parameter", str(error), field="cosigners") from error
 

@@ -81,9 +81,6 @@ class Witnessing:
         # By witness: ids of ledgers that it did not cosign, and why. Only changes are logged.
         self._refused: dict[str, dict[bytes, str]] = {label: {} for label in witnesses}
 
-    def key_ids_named(self, name: str) -> list[bytes]:
-        return [each.key.key_id for each in self._witnesses.values() if each.key.name == name]
-
     def wanted(self, key_ids: frozenset[bytes]) -> None:
         """Ask the witnesses with these keys at once, because a client waits for them."""
         for label, witness in self._witnesses.items():

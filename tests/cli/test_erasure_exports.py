@@ -75,17 +75,6 @@ def test_extending_costs_the_same_requests_and_searches_only_new_blocks(books, e
     assert export().json["erasures"] == 22
 
 
-def test_expiries_are_left_out_with_an_older_node(books, monkeypatch):
-    get = LedgerSession.get
-
-    def misspelt(session, path, kind, query=None):
-        return get(session, path, kind, {"unknown": "1"} if "expiries" in (query or {}) else query)
-
-    erase(books, "a")
-    monkeypatch.setattr(LedgerSession, "get", misspelt)
-    assert keys(books.erasure_list(expiries=False)) == "a"
-
-
 def test_an_unfitting_position_and_damaged_proofs_lose_nothing(books):
     seq = erase(books, "abc")
     whole, late = (books.erasure_list(from_seq=each, expiries=False) for each in (0, seq))

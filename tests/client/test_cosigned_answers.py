@@ -440,33 +440,14 @@ def test_an_erasure_between_two_runs_causes_another_round(cluster):
     assert (rows, rows.erased, rounds) == ([2], 1, [False, False])
 
 
-def test_hanging_and_older_replicas(cluster):
-    async def older(*_):
+def test_hanging_and_refusing_replicas(cluster):
+    async def refuse(*_):
         raise Problem("route-unknown", "no such route")
 
-    _, second, third = map(answers, cluster.nodes)
-    for fault in (hang, older):
+    _, second, _ = map(answers, cluster.nodes)
+    for fault in (hang, refuse):
         with patch.object(second, "sign", fault):
             assert cluster.books.query("1", cosigned=True).cosigned_by == ("stele/n0", "stele/n2")
-    with patch.object(second, "sign", older), patch.object(third, "sign", older):
-        with pytest.raises(SteleError) as caught:
-            cluster.books.query("1", cosigned=True)
-        assert caught.value.slug == "upgrade-incomplete"
-
-
-def test_a_replica_that_knows_no_time_limit_is_asked_again(cluster):
-    _, second, third = map(answers, cluster.nodes)
-    refusals, sign = [Problem("unknown-parameter", "no such parameter")], second.sign
-
-    async def older(*arguments):
-        if refusals:
-            raise refusals.pop()
-        return await sign(*arguments)
-
-    busy = Problem("overloaded", "it is busy")
-    with patch.object(second, "sign", older), patch.object(third, "sign", side_effect=busy):
-        assert cluster.books.query("1", cosigned=True, timeout_s=20).cosigned_by == ("stele/n0", "stele/n1")
-    assert not refusals
 
 
 def test_commands(cluster, tmp_path):
@@ -576,9 +557,6 @@ def test_a_large_answer_is_streamed_through_a_follower_and_saved(cluster, tmp_pa
 
 
 def test_the_limits_of_large_answers(cluster):
-    async def older(*_):
-        raise Problem("query-too-large", "the answer has more than 10000 rows: select less")
-
     def refusal(**changed):
         with patch.multiple(limits, **changed):
             path = "/v1/ledgers/books/query/cosigned" + ("" if "QUERY_ROWS_MAX" in changed else "?large=true")
@@ -590,24 +568,6 @@ def test_the_limits_of_large_answers(cluster):
     assert refusal(COSIGNED_SIZE_BYTES_MAX=1_000) == "query-too-large"
     assert refusal(COSIGNED_HELD_SIZE_BYTES_MAX=1_000) == ""
     assert refusal(COSIGNED_HELD_SIZE_BYTES_MAX=1_000, PAGE_SIZE_BYTES_MAX=1_000) == "overloaded"
-    _, second, third = map(answers, cluster.nodes)
-    with patch.object(second, "sign", older), patch.object(third, "sign", older):
-        assert refusal(COSIGNED_ROWS_MAX=101) == "upgrade-incomplete"
-
-
-def test_a_node_that_knows_no_large_answers_is_asked_for_a_small_one(cluster):
-    leader = answers(cluster.nodes[0])
-    receipt = leader.receipt
-
-    async def older(sender, reading, query, *arguments):
-        if query.large:
-            raise Problem("unknown-parameter", "no such parameter", field="large")
-        return await receipt(sender, reading, query, *arguments)
-
-    with patch.object(leader, "receipt", older), patch.object(limits, "QUERY_ROWS_MAX", 100):
-        assert cluster.books.query("1", cosigned=True) == [1]
-        with pytest.raises(SteleError, match="upgrade"):
-            cluster.books.query("SELECT no FROM invoices", cosigned=True)
 
 
 def test_after_a_rotation_with_a_node_down(tmp_path):

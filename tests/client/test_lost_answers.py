@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
 import aiohttp
-import msgspec
 import pytest
 from aiohttp import web
 
@@ -23,10 +22,9 @@ from stele.client import (
     Update,
     Write,
 )
-from stele.wire.ledgers import IndexInfo
 from tests.client.conftest import url_of
 from tests.client.refused import outcomes_of
-from tests.client.served import drop, problem, serving
+from tests.client.served import drop, serving
 from tests.cluster.cluster import Cluster
 
 Meanwhile = Callable[[], Awaitable[object]]
@@ -99,24 +97,6 @@ async def test_a_repeated_drop_leaves_the_next_index_of_that_name(single: Cluste
         await here.drop_index("cars", "by_plate")
         with pytest.raises(NotFound):
             await here.drop_index("cars", "by_plate")
-
-
-@pytest.mark.parametrize(("slug", "status"), [("unknown-parameter", 400), ("upgrade-incomplete", 409)])
-async def test_an_index_is_dropped_by_nodes_of_an_earlier_version(slug: str, status: int) -> None:
-    index = IndexInfo("by_n", ["n"], False, "ready", 7, 0, 0)
-    dropped = []
-
-    async def handle(request: web.Request) -> web.Response:
-        if request.method == "GET":
-            return web.json_response(msgspec.to_builtins(index))
-        if request.query:
-            return problem(slug, status)
-        dropped.append(request.path)
-        return web.Response(status=204)
-
-    async with serving(handle) as url, Client(url, only_these=True) as client:
-        await client.ledger("books").drop_index("cars", "by_n")
-    assert dropped == ["/v1/ledgers/books/tables/cars/indexes/by_n"]
 
 
 async def test_settings_are_not_sent_again_after_a_lost_answer(single: Cluster, ledger: str) -> None:

@@ -274,19 +274,6 @@ async def test_a_cosigned_answer_covers_the_time_zone(cluster, sql):
         verify_query_receipt(json.dumps(receipt | {"time_zone": "America/Lima"}).encode(), policy)
 
 
-@pytest.mark.parametrize("field", ["dialect", "time_zone"])
-async def test_replicas_that_lack_a_member_of_the_statement_need_an_upgrade(cluster, sql, field):
-    refusal = Problem("invalid-field", f"Object contains unknown field `{field}`", field=field)
-    _, second, third = map(answers, cluster.nodes)
-    with (
-        patch.object(second, "sign", side_effect=refusal),
-        patch.object(third, "sign", side_effect=refusal),
-        pytest.raises(SteleError) as caught,
-    ):
-        await sql.cosigned(Statement("SELECT no FROM invoices WHERE no = 7", time_zone="Europe/Berlin"))
-    assert caught.value.slug == "upgrade-incomplete"
-
-
 async def test_an_index_of_the_past_keeps_the_rules_of_the_dialect(client, sql, table):
     await run(sql, f"CREATE INDEX ON {table} (n)")
     seq = (await client.ledger("books").table(table)).read_seq
@@ -324,21 +311,6 @@ async def test_a_default_keeps_the_instant_of_the_session_that_defined_it(sql):
 def test_problems_say_what_is_wrong(cluster, members, expected):
     problem = post(cluster, "query", {"dialect": "postgres", "statement": "SELECT 1"} | members).json
     assert {name: problem.get(name) for name in expected} == expected
-
-
-@pytest.mark.parametrize(
-    ("members", "state"),
-    [
-        ({"field": "dialect"}, "0A000"),
-        ({"field": "time_zone"}, "0A000"),
-        ({"field": "time_zone", "limit": 63}, "22023"),
-        ({"field": "parameters"}, "22023"),
-    ],
-)
-async def test_an_older_node_is_known_by_the_field_that_it_refuses(sql, members, state):
-    refusal = Problem("invalid-field", "unknown dialect or time_zone", sqlstate="22023", **members)
-    with patch.object(QueryWorkers, "whole", side_effect=refusal):
-        assert await sqlstate(sql.describe("SELECT 1")) == state
 
 
 async def test_only_a_syntax_error_has_the_rule_grammar(sql, table):

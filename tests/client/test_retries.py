@@ -448,7 +448,7 @@ def test_problems_become_typed_errors(slug: str, status: int, kind: type[Excepti
     assert type(error) is kind
     assert error.problem == sent
     assert str(error).startswith("so it is")
-    assert ("upgrade all nodes" in str(error)) == (slug == "route-unknown")
+    assert ("too old" in str(error)) == (slug == "route-unknown")
 
 
 @pytest.mark.parametrize("body", [b"", b"<html>", b"[]", b'{"type":1}', b"\xff"])

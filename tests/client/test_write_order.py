@@ -48,16 +48,12 @@ def some_write(ledger, chance):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize(
-    "fault", ["none", "no batches", "no series", "no route", "refusals", "lost responses"]
-)
+@pytest.mark.parametrize("fault", ["none", "no batches", "no route", "refusals", "lost responses"])
 async def test_writes_of_any_size_and_kind_keep_their_order(node, fault, monkeypatch):
     monkeypatch.setattr("stele.client.transport.retry.wait_s", lambda *_: 0.001)
     chance, faults = random.Random(5), random.Random(6)
 
     async def handle(request, body, forward):
-        if fault == "no series" and b'"follows"' in body:
-            return problem("unknown-field", 400)
         if fault == "no route" and request.path.endswith("/writes"):
             return problem("route-unknown", 404)
         if fault == "refusals" and faults.random() < 0.3:

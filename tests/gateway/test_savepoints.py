@@ -16,14 +16,11 @@ from stele.client.transport.http import Transport
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.limits import SAVEPOINTS_MAX
 from stele.gateway.server import Gateway
-from tests.cluster.members import LEDGER, Members
 from tests.drivers.programs import CLIENTS, environment_of, run
-from tests.gateway.conftest import running_gateway
 from tests.gateway.frontend import Frontend, errors, rows
 from tests.gateway.savepoint_judge import Judge
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.proxies.test_table import serving
-from tests.releases import V0_7, tree_of
 
 pytestmark = pytest.mark.system
 
@@ -43,16 +40,6 @@ def client(database):
     with connected(database.port, database.name) as frontend:
         assert not errors(frontend.query(TABLE))
         yield frontend
-
-
-@pytest.fixture(scope="module")
-def old_leader(tmp_path_factory):
-    members = Members(tmp_path_factory.mktemp("old"), ids=["n0"])
-    members.trees["n0"] = tree_of(V0_7)
-    with members.running():
-        members.create(members.settled())
-        with running_gateway(members.url("n0")) as gateway:
-            yield gateway.database(LEDGER)
 
 
 def export_of(database):
@@ -88,26 +75,6 @@ def test_a_library_gets_the_result_of_postgres(database, postgres, program):  # 
     wanted = nested(program, postgres.dsn)
     assert "outer" in wanted[0]
     assert nested(program, database.dsn) == wanted
-
-
-@pytest.mark.parametrize("program", ["django", "psycopg", "sqlalchemy"])
-def test_a_library_raises_an_error_if_the_leader_lacks_savepoints(old_leader, program):
-    assert nested(program, old_leader.dsn)[0] == "NotSupportedError []"
-
-
-def test_an_older_leader_serves_savepoints_that_undo_nothing(old_leader):
-    with connected(old_leader.port, old_leader.name) as client:
-        client.query(TABLE)
-        assert not errors(
-            client.query("BEGIN; SAVEPOINT a; INSERT INTO t VALUES (1); RELEASE a; SAVEPOINT b")
-        )
-        assert errors(client.query("DELETE FROM t WHERE id = 5; INSERT INTO t VALUES (1)")) == ["23505"]
-        assert not errors(client.query("ROLLBACK TO b; INSERT INTO t VALUES (2); COMMIT"))
-        client.query("BEGIN; SAVEPOINT a; DELETE FROM t; SAVEPOINT b")
-        assert client.query("ROLLBACK TO a") == [("E", "ERROR", "0A000"), ("Z", b"E")]
-        assert errors(client.query("ROLLBACK TO b"))
-        assert client.query("COMMIT") == [("E", "ERROR", "0A000"), ("Z", b"I")]
-        assert ids(client) == [1, 2]
 
 
 def test_the_journal_lacks_the_statements_that_were_rolled_back(client, database):
@@ -232,17 +199,17 @@ async def test_a_cancellation_does_not_interrupt_a_rollback(watched, monkeypatch
     assert await connection.fetchval("SELECT array_agg(id) FROM t") == [1]
 
 
-async def test_a_rollback_that_an_older_follower_refuses_fails_the_commit(watched, monkeypatch):
+async def test_a_rollback_that_a_node_refuses_fails_the_commit(watched, monkeypatch):
     (connection, _), call = watched, Transport.call
 
-    async def older(self, request):
+    async def unknown(self, request):
         if request.path.endswith("/rollback"):
             request = replace(request, path=f"{request.path}-unknown")
         return await call(self, request)
 
-    monkeypatch.setattr(Transport, "call", older)
+    monkeypatch.setattr(Transport, "call", unknown)
     await connection.execute("BEGIN; INSERT INTO t VALUES (1); SAVEPOINT a; INSERT INTO t VALUES (2)")
-    for statement in ("ROLLBACK TO a", "COMMIT"):
-        with pytest.raises(asyncpg.FeatureNotSupportedError):
-            await connection.execute(statement)
+    await connection.execute("ROLLBACK TO a")
+    with pytest.raises(asyncpg.SerializationError):
+        await connection.execute("COMMIT")
     assert await connection.fetchval("SELECT count(*) FROM t") == 0

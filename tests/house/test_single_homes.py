@@ -57,8 +57,7 @@ READ_MESSAGES = {
     "node/service/stored_refusals.py": "what released commands store",
     "sdk/stele/client/documents/outside_writes.py": "the conflicts that released commands store",
     "sdk/typescript/src/client/read-set.ts": "the conflicts that released commands store",
-    "sdk/stele/wire/problem_rules.py": "problems of nodes up to 0.3.0",
-    "sdk/stele/period/copying.py": "an unknown field, as nodes up to 0.4.0 report it",
+    "sdk/stele/client/errors.py": "an unknown field, as released nodes report it",
     "sdk/stele/cli/data/queries.py": "warnings, which the API sends as plain texts",
 }
 """The files that may search the text of a message, and whose messages they read."""

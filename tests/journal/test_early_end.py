@@ -10,7 +10,6 @@ from itertools import count
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.api.v1 import retention
 from node.upkeep.attachment_cleanup import AttachmentCleanup
 from node.upkeep.clocks import Clocks
 from stele.client import (
@@ -33,6 +32,7 @@ from storage.erasure.retention import DAY_US
 from storage.store import Store
 from tests.journal import test_moving
 from tests.journal.test_moving import Killed, key_of
+from tests.node.plain_holds import place_plain_holds
 from tests.node.served import ServedNode
 from tests.releases import python, tree_of
 from tests.storage.snapshot import install_in_place
@@ -195,7 +195,7 @@ def test_a_released_hold_protects_the_other_documents_again(pair, exported):
 
 @pytest.mark.parametrize(("quorum", "step"), [(0, 0), (1, 1), (1, 2)])
 def test_a_plain_hold_that_was_concealed_and_released(pair, exported, monkeypatch, quorum, step):
-    monkeypatch.setattr(retention, "_is_of_older_client", lambda _: True)
+    place_plain_holds(monkeypatch)
     pair.old.put("t", "a", {})
     plain = pair.old.place_hold(
         "t", reason="court", release_keys=[KEY.verifier_key()] * quorum, release_quorum=quorum

@@ -18,8 +18,6 @@ RELEASES = (
 )
 FIRST, _, V0_2, V0_3, V0_4, V0_5, V0_6, V0_7, V0_8 = RELEASES
 PREVIOUS = RELEASES[-1]
-ROLLING = RELEASES[1:]
-"""The releases whose nodes can share a cluster with today's."""
 DATA = Path(__file__).with_name("data")
 SURFACE = DATA / f"{PREVIOUS}.surface"
 """The names that the last release's manual shows. Those of earlier releases are not promised."""

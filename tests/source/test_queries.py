@@ -19,7 +19,6 @@ from stele.cli.main import run
 from stele.cli.process.exits import Exit
 from stele.client import BlockingClient, Invalid
 from tests import releases
-from tests.cluster.members import LEDGER, Members
 from tests.gateway.conftest import gateway  # noqa: F401
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.query.postgres_comparison import Answer, Connection, Failure
@@ -270,25 +269,3 @@ def test_tables_of_the_first_map_keep_their_forms_and_warn(mirror):
     releases.python(
         old, "-m", "stele.cli", "verify", mirror.ledger.name, "--endpoints", mirror.gateway.endpoint
     )
-
-
-def test_released_nodes_get_the_types_after_their_upgrade(postgres, tmp_path):
-    postgres.sql("CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)")
-    members = Members(tmp_path, ["n0"])
-    members.trees = {"n0": releases.tree_of(releases.V0_3)}
-
-    def declared_after(command, *options):
-        arguments = ["source", command, LEDGER, postgres.dsn, "--endpoints", members.url("n0"), *options]
-        assert run(arguments) == Exit.OK
-        with BlockingClient(members.url("n0")) as client:
-            return [each.mirrors for each in client.ledger(LEDGER).table("t").declaration.fields]
-
-    with members.running():
-        members.create(members.settled())
-        assert declared_after("postgres", "--once", "--table", "t") == [""]
-        postgres.sql("ALTER TABLE t ADD amount numeric DEFAULT 9.50")
-        assert declared_after("postgres", "--once") == ["", ""]
-    members.trees = {}
-    with members.running():
-        members.settled()
-        assert declared_after("reconcile") == ["int4", "numeric"]

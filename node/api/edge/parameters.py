@@ -54,14 +54,6 @@ Cosigners = Annotated[
         "nodes ask: the id of a key, or `2(ID,ID,ID)` for any two of three, which may be nested.",
     ),
 ]
-Witnesses = Annotated[
-    str,
-    Meta(
-        max_length=COSIGNERS_LENGTH_MAX,
-        description="Deprecated: use `cosigners`. Names of outside witnesses to wait for: `a,b`.",
-        extra_json_schema={"deprecated": True},
-    ),
-]
 Timeout = Annotated[
     float,
     Meta(

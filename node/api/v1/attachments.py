@@ -23,7 +23,6 @@ from node.api.edge.parameters import (
     LedgerQuery,
     ReadQuery,
     ViewQuery,
-    Witnesses,
     table_of,
 )
 from node.api.edge.preconditions import idempotency_key, request_digest, write_conditions
@@ -113,7 +112,6 @@ class ContentQuery(OwnerQuery, kw_only=True, frozen=True):
 class ManifestQuery(OwnerQuery, kw_only=True, frozen=True):
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
 
 
 ROUTES = Routes("attachments", "/v1/ledgers/{ledger}/tables/{table}/documents/{key}")

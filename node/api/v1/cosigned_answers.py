@@ -26,7 +26,6 @@ from node.api.edge.parameters import (
     Time,
     TimedQuery,
     Timeout,
-    Witnesses,
 )
 from node.api.edge.route import JSON, Call, Content, Routes
 from node.api.edge.sender import HttpSender
@@ -60,7 +59,6 @@ _PROBLEMS = (
 class CosignedQuery(TimedQuery, kw_only=True, frozen=True):
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
     signers: Annotated[
         str,
         Meta(

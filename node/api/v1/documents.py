@@ -33,7 +33,6 @@ from node.api.edge.parameters import (
     ReadQuery,
     Version,
     ViewQuery,
-    Witnesses,
     table_of,
 )
 from node.api.edge.preconditions import idempotency_key, matches_copy, request_digest, write_conditions
@@ -86,7 +85,6 @@ class DocumentQuery(RevisionQuery, kw_only=True, frozen=True):
     proof: Proof = False
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
 
 
 class ListQuery(ViewQuery, kw_only=True, frozen=True):
@@ -109,7 +107,6 @@ class HistoryQuery(ReadQuery, kw_only=True, frozen=True):
     proof: Proof = False
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
     after: (
         Annotated[
             str,

@@ -10,7 +10,7 @@ from node.api.edge.answers import Response, WholeAnswer, begin_stream
 from node.api.edge.bodies import Bodies
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
-from node.api.edge.parameters import Cosignatures, Cosigners, ReadQuery, Witnesses
+from node.api.edge.parameters import Cosignatures, Cosigners, ReadQuery
 from node.api.edge.route import NDJSON, Call, Content, Routes
 from node.api.edge.tracebacks import drop_tracebacks
 from node.config import Config
@@ -26,7 +26,6 @@ ROUTES = Routes("indexes", "/v1/ledgers/{ledger}/tables/{table}/indexes")
 class RangeProofQuery(ReadQuery, kw_only=True, frozen=True):
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
 
 
 @ROUTES(

@@ -23,7 +23,6 @@ from node.api.edge.parameters import (
     ReadQuery,
     Seq,
     Size,
-    Witnesses,
 )
 from node.api.edge.route import NDJSON, TEXT, Call, Content, Routes
 from node.api.v1 import schemas
@@ -53,7 +52,6 @@ class BlockQuery(LedgerQuery, kw_only=True, frozen=True):
     proof: Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")] = False
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
 
 
 class BlocksQuery(LedgerQuery, kw_only=True, frozen=True, rename={"start": "from"}):
@@ -64,7 +62,6 @@ class BlocksQuery(LedgerQuery, kw_only=True, frozen=True, rename={"start": "from
 class CheckpointQuery(LedgerQuery, kw_only=True, frozen=True):
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
 
 
 class CheckpointsQuery(LedgerQuery, kw_only=True, frozen=True):
@@ -81,7 +78,6 @@ class ExportQuery(ReadQuery, kw_only=True, frozen=True, rename={"start": "from",
     """The number of the block before which the export ends."""
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
 
 
 class InclusionQuery(LedgerQuery, kw_only=True, frozen=True):
@@ -105,7 +101,6 @@ class StateQuery(LedgerQuery, kw_only=True, frozen=True):
     key: schemas.Key
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
-    witnesses: Witnesses = ""
 
 
 ROUTES = Routes("journal", "/v1/ledgers/{ledger}")
@@ -383,7 +378,7 @@ async def _checkpoint_at_end(
     try:
         return await proofs.cosigned(ledger, query, make)
     except NotSealed:
-        if query.cosignatures or query.cosigners or query.witnesses:
+        if query.cosignatures or query.cosigners:
             raise
         return None, None
 

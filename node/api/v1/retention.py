@@ -2,12 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from typing import Annotated
 
-import structlog
 from msgspec import UNSET, Meta, UnsetType
-from msgspec.structs import replace
 
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
@@ -30,7 +27,6 @@ from storage.erasure.retention import TableRules
 
 ROUTES = Routes("retention", "/v1/ledgers/{ledger}/tables/{table}")
 
-_log = structlog.get_logger("node.api")
 
 _Days = Annotated[int, Meta(ge=0, le=RETENTION_DAYS_MAX)]
 _Reason = Annotated[str, Meta(min_length=1, max_length=HOLD_REASON_LENGTH_MAX)]
@@ -124,8 +120,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     A table can have 100 holds. Beyond that, it accepts 50 more holds that cover the whole table, up to 5 from
     each principal.
 
-    A hold is normally concealed: receipts do not show its reason or the documents that it covers. If that was
-    not possible, the response has the header `Warning`, and lacks the field `salt`.
+    The hold is concealed: receipts do not show its reason or the documents that it covers.
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, HoldBody)
@@ -141,28 +136,11 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
     table_id = "" if query.table_id is UNSET else query.table_id
     place = PlaceHoldById if table_id else PlaceHold
     terms = wanted.key, wanted.prefix, wanted.reason, wanted.release_keys, wanted.release_quorum
-    plain = place(ledger, table, *terms, *origin, table_id)
-    salt = b"" if _is_of_older_client(call) else writer.stamps.salt()
-    outcome = await writer.commit(replace(plain, terms_salt=salt))
+    command = place(ledger, table, *terms, *origin, table_id, terms_salt=writer.stamps.salt())
+    outcome = await writer.commit(command)
     rules = writer.store.table_rules(*call.names)
     (placed,) = [each for each in rules.holds if each.id == outcome.seq]
-    described = _described(rules, placed)
-    response = answer_struct(described, status=201)
-    if described.salt is None:
-        warning = f"receipts show this hold's reason and keys: run stele hold conceal {ledger} {table}"
-        _log.warning(warning, hold=placed.id)
-        response.headers["Warning"] = f'299 - "{warning}"'
-    return response
-
-
-def _is_of_older_client(call: Call) -> bool:
-    """Whether the request comes from the Python client 0.2.0 or earlier.
-
-    Those clients report a concealed hold (one that receipts do not show) as forged. They are recognized by
-    aiohttp's user agent and by the order of the JSON members.
-    """
-    is_unnamed = " aiohttp/" in (call.header("User-Agent") or "")
-    return is_unnamed and re.search(rb'\],"release_quorum":[0-9]+,"reason":', call.body or b"") is not None
+    return answer_struct(_described(rules, placed), status=201)
 
 
 @ROUTES(

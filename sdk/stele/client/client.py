@@ -275,8 +275,7 @@ class Client(AccessControl):
 
         A `standby` is never promoted. A learner that is added again with `standby` becomes one, permanently.
         """
-        mark = {"standby": True} if standby else {}  # Older nodes refuse the field.
-        body = encode_json({"id": member_id, "zone": zone, "raft": raft, "http": http, **mark})
+        body = encode_json({"id": member_id, "zone": zone, "raft": raft, "http": http, "standby": standby})
         answer = await self._transport.call(Request("POST", "/v1/cluster/members", body=body))
         return answer.decode(MemberInfo)
 

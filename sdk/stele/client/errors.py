@@ -325,9 +325,16 @@ def error_of(problem: Problem) -> SteleError:
     if kind is None:
         kind = Invalid if 400 <= problem.status < 500 else ServerFailed
     message = problem.detail or problem.title or problem.slug
-    if problem.slug == "route-unknown":
-        message += "; if the node has an older version than this client, upgrade all nodes first"
+    if _may_be_too_old(problem):
+        message += "; the node may be too old for this client: upgrade all nodes first"
     return kind(message, problem=problem)
+
+
+def _may_be_too_old(problem: Problem) -> bool:
+    """Whether the node does not know a route, a query parameter or a member of the request's body."""
+    if problem.slug == "invalid-field":  # Only the text tells an unknown member from a wrong value.
+        return "contains unknown field" in problem.detail
+    return problem.slug in ("route-unknown", "unknown-parameter")
 
 
 def parse_problem(status: int, body: bytes, request_id: str) -> Problem:

@@ -97,7 +97,7 @@ BATCH_SIZE_BYTES_MAX = 256 * 1024
 """A batch ends with the write that reaches this size. Nodes, and nginx by default, take 1 MiB."""
 
 BATCHES_PAUSE_S = 60.0
-"""How long batching stays off after a batch was refused, for example by an older node."""
+"""How long batching stays off after a batch was refused, for example by a proxy."""
 
 ANSWER_SIZE_BYTES_MAX = 64 * 1024 * 1024
 """The largest response body accepted, except for streams. Pages of documents are the largest responses."""

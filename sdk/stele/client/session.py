@@ -539,9 +539,6 @@ class LedgerSession:
         if self.trust is not None:
             request = request.copy()
             request.unrepeated = (NOT_COSIGNED,)  # `with_quorum` repeats it.
-        if self._known_guard is not None and request.query and "cosigners" in request.query:
-            request = request.copy()
-            request.instead_of_cosigners = self._known_guard.legacy_wait_query
         return self.of_this_ledger(request)
 
     def of_this_ledger(self, request: Request) -> Request:
@@ -557,7 +554,7 @@ class LedgerSession:
         return request.with_parameter("ledger_id", self.pinned_id)
 
     def of_import(self, request: Request) -> Request:
-        """Mark a request as part of the running import, with a header that older nodes ignore."""
+        """Mark a request as part of the running import."""
         if self.pinned_id is None:
             return request
         return replace(request, headers={**(request.headers or {}), "Stele-Import": self.pinned_id})

@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Awaitable, Callable
-from functools import partial
 
 from msgspec.structs import replace
 
-from stele.client import Conflict, ConstraintViolation, Invalid, Ledger, NotFound
+from stele.client import Conflict, ConstraintViolation, Ledger, NotFound
 from stele.query.syntax.declarations import definitions_of
 from stele.rules.declaration import Declaration
 from stele.source.tables import Table, identifier
@@ -35,7 +33,7 @@ async def create(ledger: Ledger, name: str, table: Table) -> None:
             f"table {name} of the ledger is dropped: undrop it, or use `stele source remove --table`"
         )
     if name not in known:
-        await _declare(partial(ledger.create_table, name), name, table.declaration)
+        await ledger.create_table(name, definitions_of(table.declaration))
 
 
 async def relax(ledger: Ledger, name: str, table: Table) -> None:
@@ -67,20 +65,6 @@ async def complete(ledger: Ledger, name: str, table: Table) -> None:
     wanted = replace(current, fields=tuple(fields.values()))
     try:
         if wanted != current:
-            await _declare(partial(ledger.declare_table, name), name, wanted)
+            await ledger.declare_table(name, definitions_of(wanted))
     except ConstraintViolation as error:
         _logger.warning("the new columns of %s stay undeclared: %s", name, error)
-
-
-async def _declare(send: Callable[[list[str]], Awaitable[object]], name: str, wanted: Declaration) -> None:
-    """Send a declaration. Nodes of 0.3.0 get it without PostgreSQL's types, whose syntax they lack."""
-    try:
-        await send(definitions_of(wanted))
-    except Invalid as error:
-        if error.slug != "invalid-field" or not any(each.mirrors for each in wanted.fields):
-            raise
-        await send(definitions_of(replace(wanted, fields=wanted.released_form.fields)))
-        _logger.warning(
-            "%s is declared without PostgreSQL's types: upgrade all nodes, then run `stele source reconcile`",
-            name,
-        )

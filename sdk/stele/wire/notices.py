@@ -1,7 +1,7 @@
 """Recognize notices: warnings that do not imply a mistake in the statement.
 
 Applications may treat a response's `warnings` as errors, so notices go in the separate field `notices`.
-Notices are recognized by their texts, because nodes of 0.5.0 send them among the warnings.
+Notices are recognized by their texts, because a statement collects them in one list with its warnings.
 """
 
 from __future__ import annotations

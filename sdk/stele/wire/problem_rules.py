@@ -17,15 +17,8 @@ GRAMMAR_RULE: Final = "grammar"
 
 
 def is_answer_too_large(problem: Problem) -> bool:
-    return problem.slug == "query-too-large" and (problem.rule or _rule_of_0_3_0(problem)) == ANSWER_RULE
+    return problem.slug == "query-too-large" and problem.rule == ANSWER_RULE
 
 
 def is_unparsable(problem: Problem) -> bool:
-    return problem.sqlstate == "42601" and (problem.rule or _rule_of_0_3_0(problem)) == GRAMMAR_RULE
-
-
-def _rule_of_0_3_0(problem: Problem) -> str | None:
-    """Infer a problem's `rule` from its message, for nodes up to 0.3.0, which do not send these rules."""
-    if problem.detail.startswith("the answer has more than"):
-        return ANSWER_RULE
-    return GRAMMAR_RULE if problem.detail.startswith("syntax error") else None
+    return problem.sqlstate == "42601" and problem.rule == GRAMMAR_RULE

@@ -117,14 +117,6 @@ async def test_a_witness_cosigns_what_grows_and_its_lines_are_kept_and_served(tm
                 assert (await ledger.get("cars", "c")).data == {"n": n}
             newest = await ledger.checkpoint()
             assert NAME in newest.note
-            await ledger.put("cars", "c", {})
-        # The first release's parameter.
-        path = f"/v1/ledgers/{setting.ledger}/tables/cars/documents/c?proof=true&cosignatures=1&witnesses="
-        assert (
-            NAME
-            in (await asyncio.to_thread(setting.node.ask, "GET", path + NAME)).json["proof"]["checkpoint"]
-        )
-        assert setting.node.ask("GET", path + "unknown").json["field"] == "witnesses"
     # Whom nobody here asks cannot be waited for.
     known = setting.cosigner.key_id.hex()
     for cosigners, status in ((f"2(00000000,{known})", 409), (f"1(00000000,{known})", 200)):

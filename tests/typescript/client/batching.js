@@ -142,6 +142,16 @@ test("writes apply once when a batch fails or is refused", async () => {
   }
 });
 
+test("a node that lacks a feature is called too old", async () => {
+  for (const [status, code] of [
+    [404, "route-unknown"],
+    [400, "unknown-parameter"],
+  ]) {
+    const ledger = connect({ fetch: async () => reply(problem(status, code)) }).ledger("books");
+    await assert.rejects(ledger.get("t", "a"), { code, message: /too old/ });
+  }
+});
+
 test("each write of a failed batch has its own error and key", async () => {
   const cause = { code: "ECONNREFUSED" };
   const refusing = () => Promise.reject(new TypeError("fetch failed", { cause }));
@@ -155,8 +165,6 @@ test("writes to a key keep their order, whatever their size, kind and fate", asy
   const lost = (forward) => forward().then(() => Promise.reject(new TypeError("lost")));
   const faults = {
     none: (forward) => forward(),
-    "no series": (forward, { body }) =>
-      body?.includes('"follows"') ? reply(problem(400, "unknown-field")) : forward(),
     refusals: (forward, _, n) => (n % 3 ? forward() : reply(problem(503, "no-leader"))),
     "lost responses": (forward, _, n) => (n % 3 ? forward() : lost(forward)),
   };

@@ -24,7 +24,6 @@ from stele.client import (
     ConstraintViolation,
     Delete,
     Forbidden,
-    Invalid,
     Put,
     Revision,
     Unchanged,
@@ -256,11 +255,7 @@ def _file_shortfalls(
     after = [] if current.op == "delete" else [each for each in stored if not each.superseded]
     former = [each for each in stored if each.version <= before.version]
     if former:
-        try:
-            former = ledger.attachments(table, key, as_of_seq=before.seq, verify=False)
-        except Invalid as error:  # Older nodes cannot tell which were current, so all are named.
-            if error.slug != "unknown-parameter":
-                raise
+        former = ledger.attachments(table, key, as_of_seq=before.seq, verify=False)
     if missing := _lacking(former, after):
         yield _Shortfall("without_files", f"is without its files {missing}: download and attach them again")
     if staying := _lacking(after, former):

@@ -19,11 +19,6 @@ from stele.wire.acts import ONLY_READABLE
 PART_BLOCKS = 100_000
 COUNTED_ACTS_MAX = 10_000
 
-_OLD_NODE = (
-    "not searched, because the node has an older version: erasures, files, changes of tables and rules, "
-    "and tables that you may not read. `stele report` lists erasures and changes of tables"
-)
-
 
 class ChangeSearch:
     """Searches a ledger's document changes up to block `head_seq`, for `stele changes`.
@@ -103,13 +98,7 @@ class ChangeSearch:
     def _acts(self) -> Iterator[Item]:
         wanted = self._wanted
         while self._shows_acts or self._act_count < COUNTED_ACTS_MAX:
-            try:
-                page = self._ledger.acts(wanted)
-            except SteleError as error:
-                if error.slug != "route-unknown":
-                    raise
-                self._notes += [coverage(self._wanted, self._head_seq), _OLD_NODE]
-                return
+            page = self._ledger.acts(wanted)
             self._notes = self._notes or [coverage(wanted, self._head_seq, page)]
             self._notes += [each for each in page.omissions if each not in self._notes]
             for act in page.acts:

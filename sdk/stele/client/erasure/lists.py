@@ -32,7 +32,6 @@ from stele.client.trust.key_changes import _history
 from stele.client.trust.policy import parse_key
 from stele.common.observer import log_warning
 from stele.format.attachment import FileKeys
-from stele.format.erasure import is_expiry
 from stele.format.names import split_table_id, table_name
 from stele.rules.system import ATTACHMENTS_TABLE, system_kind
 from stele.verify import shape
@@ -179,30 +178,14 @@ class ErasureLists:
     async def _erasures(self, from_seq: int, to_seq: int, *, expiries: bool) -> AsyncIterator[ErasureBlock]:
         following: int | None = from_seq
         while following is not None and following < to_seq:
-            page = await self._page(following, expiries=expiries)
+            query = {"from": str(following)} | ({} if expiries else {"expiries": "false"})
+            page = await self._session.get("/erasures", ErasureBlocks, query)
             if page.next is not None and page.next <= following:
                 raise ServerFailed("the server lists erasures in the wrong order")
             for each in page.erasures:
                 if each.seq < to_seq:
                     yield each
             following = page.next
-
-    async def _page(self, from_seq: int, *, expiries: bool) -> ErasureBlocks:
-        query = {"from": str(from_seq)} | ({} if expiries else {"expiries": "false"})
-        try:
-            return await self._session.get("/erasures", ErasureBlocks, query)
-        except Invalid as error:
-            if expiries or error.slug != "unknown-parameter":
-                raise
-
-        async def unless_expiry(erasure: ErasureBlock) -> ErasureBlock | None:
-            block = await self._session.get(f"/blocks/{erasure.seq}", ShownBlock)
-            return None if is_expiry(shape.canonical(block.info)) else erasure
-
-        # Nodes before 0.7.0 cannot leave expiries out.
-        page = await self._page(from_seq, expiries=True)
-        found = await concurrently(unless_expiry, page.erasures)
-        return ErasureBlocks([each for each in found if each is not None], page.next)
 
     async def _is_uncommitted_upload(self, table: str, key: str) -> bool:
         """Whether `key` holds the metadata of a file upload that has not been attached to a document."""

@@ -16,7 +16,7 @@ from stele.client.erasure.inventory import Inventories, concurrently
 from stele.client.erasure.kept_keys import kept_keys_warning
 from stele.client.erasure.moved_rows import check_other_keys
 from stele.client.erasure.plans import Place, PlannedDocument, Selection, has_version, system_table
-from stele.client.errors import Forbidden, Gone, Invalid, NotFound, ServerFailed, counted
+from stele.client.errors import Forbidden, Gone, Invalid, NotFound, counted
 from stele.client.files.attachments import Attachments
 from stele.client.models import Approval, Key, key_text
 from stele.client.session import LedgerSession
@@ -103,10 +103,6 @@ class ErasureSearch:
             return []
         except Forbidden:
             return None
-        except ServerFailed as error:
-            if error.slug != "route-unknown":
-                raise
-            return []  # Nodes before version 0.2.0 have no files.
 
     async def is_write_once(self, table: str) -> bool:
         # The name of a write-once table is never reused, so a former table is not write-once.

@@ -163,13 +163,7 @@ class Attachments:
         if as_of_seq is not None:
             query |= {"as_of_seq": str(as_of_seq)}
         history = {"history": "true"} if superseded else {}
-        try:
-            return await self._session.fetch(Request("GET", path, query | history), wire.Attachments)
-        except Invalid as error:
-            if not superseded or error.slug != "unknown-parameter":
-                raise
-        query |= {"superseded": "true"}  # Version 0.2.0.
-        return await self._session.fetch(Request("GET", path, query), wire.Attachments)
+        return await self._session.fetch(Request("GET", path, query | history), wire.Attachments)
 
     async def _find(self, table: str, key: str, file: str | Attachment) -> Attachment:
         """Look up an attachment by its id or name. The server's response is not verified."""

@@ -62,7 +62,7 @@ class Journal:
     async def acts(self, wanted: ChangeFilter) -> ActPage:
         """Fetch a page of the events that `changes()` omits, such as erasures, without proofs.
 
-        Continue with `wanted.resumed(page.next)`. An older node answers route-unknown.
+        Continue with `wanted.resumed(page.next)`.
         """
         return await self._session.get("/acts", ActPage, wanted.acts_query())
 

@@ -96,16 +96,15 @@ class ChangeFilter:
         return query | {"newest": "true"} if self.newest else query
 
 
-def coverage(wanted: ChangeFilter, head_seq: int, page: ActPage | None = None) -> str:
+def coverage(wanted: ChangeFilter, head_seq: int, page: ActPage) -> str:
     """Describe for the user which blocks a search covers. `page` is its first response from /acts."""
     blocks = replace(wanted, newest=False).blocks(head_seq)
     if blocks.start > head_seq:
         return f"block {blocks.start} is beyond the journal, which ends with block {head_seq}"
-    if page is not None:
-        blocks = range(page.first_seq, page.last_seq + 1)
+    blocks = range(page.first_seq, page.last_seq + 1)
     if not blocks:
         return "no block was recorded in the period"
-    return f"the period {'lies within' if page is None else 'has'} blocks {blocks[0]} to {blocks[-1]}"
+    return f"the period has blocks {blocks[0]} to {blocks[-1]}"
 
 
 def quoted(name: str) -> str:

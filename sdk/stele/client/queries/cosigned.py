@@ -9,7 +9,7 @@ from typing import Any
 
 from stele.client.documents.single import ReadConsistency, view_query
 from stele.client.encoding import encode_json, parameter_members
-from stele.client.errors import Invalid, NotFound, NotTrusted, SteleError, VerificationFailed
+from stele.client.errors import Invalid, NotFound, NotTrusted, VerificationFailed
 from stele.client.limits import QUERY_TIMEOUT_S
 from stele.client.proofs.reads import UNPROVED, ProvedReads, checked
 from stele.client.results.rows import Rows, decode_exactly, rows_with
@@ -27,7 +27,6 @@ from stele.verify.entry import Moment
 from stele.verify.errors import Unsigned
 from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX
 from stele.wire.members import Response
-from stele.wire.problem_rules import is_answer_too_large
 from stele.wire.query_time import extra_wait_s
 
 _OPTIONAL = ("types", "strict", "parameter_types", "time_zone")
@@ -97,17 +96,7 @@ class CosignedQuery:
         if not self.may_be_large:
             return await session.call(request)
         query, size_bytes_max = {**(request.query or {}), "large": "true"}, ANSWER_RECEIPT_SIZE_BYTES_MAX
-        try:
-            return await session.call(replace(request, query=query, answer_size_bytes_max=size_bytes_max))
-        except Invalid as error:
-            if error.problem is None or (error.slug, error.problem.field) != ("unknown-parameter", "large"):
-                raise
-        try:
-            return await session.call(request)
-        except SteleError as error:
-            if error.problem is not None and is_answer_too_large(error.problem):
-                error.args = (f"{error.args[0]}. The node has an older version: upgrade all nodes for more",)
-            raise
+        return await session.call(replace(request, query=query, answer_size_bytes_max=size_bytes_max))
 
     def _names_block(self, min_seq: int | None) -> bool:
         """Whether the request's options name a block, and the SQL text cannot name another (as by AS OF)."""

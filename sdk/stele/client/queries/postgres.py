@@ -54,8 +54,6 @@ from stele.wire.postgres import (
 )
 from stele.wire.query_time import stream_headers
 
-_NO_SAVEPOINTS = "a node has an older version, which lacks savepoints; upgrade all nodes"
-
 
 class Statement(NamedTuple):
     """One statement with $1, $2 and so on. The node infers the types that are None or left out."""
@@ -153,9 +151,8 @@ class PostgresStatements:
         """The types of a statement's parameters and columns. Runs nothing."""
         body = encode_json(Statement(text, (), parameter_types, time_zone).members())
         path = f"{self._session.path}/query/describe"
-        with _explaining_older_nodes():
-            request = Request("POST", path, body=body, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
-            return await self._session.fetch(request, Description)
+        request = Request("POST", path, body=body, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
+        return await self._session.fetch(request, Description)
 
     async def run(
         self, statement: Statement, *, timeout_s: float | None = None
@@ -167,13 +164,12 @@ class PostgresStatements:
         the leader; cancelling it leaves its outcome unknown. `timeout_s` is as for Ledger.query.
         """
         path, body = f"{self._session.path}/query", encode_json(statement.members())
-        with _explaining_older_nodes():
-            if statement.writes:
-                yield await self._write(statement, path, body, timeout_s)
-                return
-            async with aclosing(_streamed(self._session, path, body, timeout_s, repeat=True)) as parts:
-                async for part in parts:
-                    yield part
+        if statement.writes:
+            yield await self._write(statement, path, body, timeout_s)
+            return
+        async with aclosing(_streamed(self._session, path, body, timeout_s, repeat=True)) as parts:
+            async for part in parts:
+                yield part
 
     async def erased(self, query: Statement, as_of_seq: int) -> int:
         """Count the erased documents in a query's tables as of a block. Reads no rows."""
@@ -222,8 +218,7 @@ class PostgresStatements:
         query = CosignedQuery(
             statement.text, (), moment, members=statement.members(), timeout_s=timeout_s, may_be_large=large
         )
-        with _explaining_older_nodes():
-            _, opened = await query.ask(self._session, self._reads)
+        _, opened = await query.ask(self._session, self._reads)
         answer = opened.whole()
         receipt = answer.receipt
         types = zip(receipt.columns, receipt.column_types or (), strict=True)
@@ -255,8 +250,6 @@ class PostgresTransaction:
             session.note_written,
         )
         self._has_begun = False
-        self._has_savepoints = True
-        """False once the leader has refused a savepoint, because it has an older version."""
 
     async def run(self, statement: Statement, *, savepoint: int | None = None) -> AsyncGenerator[Part, None]:
         """Run a statement in this transaction, and yield its result in parts. See PostgresStatements.run.
@@ -270,8 +263,7 @@ class PostgresTransaction:
             _check_unsigned(self._session)
         self._has_begun = True
         try:
-            with _explaining_older_nodes():
-                whole = await self._in_one_page(statement, savepoint)
+            whole = await self._in_one_page(statement, savepoint)
             if whole is not None:
                 yield whole
                 return
@@ -291,13 +283,9 @@ class PostgresTransaction:
         """
         if self._open.failure is not None:
             return None
-        if not self._has_savepoints:
-            return _NO_SAVEPOINTS
         try:
             await self._open.send_rollback(savepoint)
         except SteleError as error:
-            if error.slug == "route-unknown":  # From an older follower.
-                return _NO_SAVEPOINTS
             if error.slug == "not-found":
                 return str(error)
             self._open.failure = error
@@ -323,14 +311,11 @@ class PostgresTransaction:
         A streamed request could neither begin the transaction nor queue for contended documents.
         """
         members = statement.members()
-        if savepoint is not None and self._has_savepoints:
+        if savepoint is not None:
             members["savepoint"] = savepoint
         try:
             return _whole(await self._open.run_statement(members, TextRows))
         except Invalid as error:
-            if error.problem is not None and _unknown_member(error.problem) == "savepoint":
-                self._has_savepoints = False
-                return await self._in_one_page(statement, None)
             if error.problem is None or (error.slug, error.problem.rule) != ("query-too-large", PAGE_RULE):
                 raise
             return None
@@ -378,30 +363,6 @@ def _doubting() -> Iterator[None]:
         if error.may_have_happened and not isinstance(error, OutcomeUnknown):
             raise OutcomeUnknown(f"{error}; the write may have happened") from error
         raise
-
-
-def _unknown_member(problem: Problem) -> str | None:
-    # A node that knows a member refuses only a value that is too long, and then names the limit.
-    return problem.field if problem.slug == "invalid-field" and problem.limit is None else None
-
-
-def _lacking_feature(problem: Problem) -> str | None:
-    unknown = _unknown_member(problem)
-    if unknown == "dialect" or problem.slug == "route-unknown":
-        return "PostgreSQL's dialect"
-    return "time zones other than UTC" if unknown == "time_zone" else None
-
-
-@contextmanager
-def _explaining_older_nodes() -> Iterator[None]:
-    try:
-        yield
-    except SteleError as error:
-        if error.problem is None or (what := _lacking_feature(error.problem)) is None:
-            raise
-        problem = msgspec.structs.replace(error.problem, sqlstate="0A000")
-        detail = f"the node has an older version, which lacks {what}: upgrade all nodes"
-        raise Invalid(detail, problem=problem) from error
 
 
 def _whole(found: TextRows) -> Part:

@@ -9,14 +9,12 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from stele.client.encoding import encode_json, texts_of
-from stele.client.errors import Conflict, Gone, Invalid, NotFound, SteleError, Unavailable
+from stele.client.errors import Conflict, Gone, NotFound, Unavailable
 from stele.client.limits import INDEX_POLL_S, INDEX_STALL_S_MAX, QUERY_TIMEOUT_S
 from stele.client.results.rows import warn
 from stele.client.session import LedgerSession
 from stele.client.transport.http import Request
 from stele.wire.ledgers import IndexInfo, IndexList, QueryStatistics, TableInfo, TableList, Usage
-
-_UNKNOWN_TO_OLDER_NODES = ("unknown-parameter", "upgrade-incomplete")
 
 
 def unless_failed(table: str, index: IndexInfo) -> IndexInfo:
@@ -126,11 +124,6 @@ class Tables:
             if not error.may_have_happened:
                 raise
             return replace(found, state="dropped")
-        except Invalid as error:
-            if error.may_have_happened or error.slug != "unknown-parameter":
-                raise
-            # A node of the first release.
-            return await self._session.fetch(Request("DELETE", request.path, once=True), TableInfo)
 
     async def create_index(
         self,
@@ -168,10 +161,9 @@ class Tables:
         self, table: str, name: str, fields: Sequence[str], *, unique: bool, provable: bool, sum: str | None
     ) -> IndexInfo:
         """One request of `create_index`. The index may still be building."""
-        settings: dict[str, object] = {"name": name, "fields": texts_of(fields), "unique": unique}
-        if provable or sum is not None:  # Older nodes refuse these members.
-            settings |= {"provable": provable, "sum": sum}
-        body = encode_json(settings)
+        body = encode_json(
+            {"name": name, "fields": texts_of(fields), "unique": unique, "provable": provable, "sum": sum}
+        )
         request = Request("POST", self._index_path(table), body=body, attempt_timeout_s=QUERY_TIMEOUT_S)
         try:
             index = await self._session.fetch(request, IndexInfo)
@@ -201,10 +193,6 @@ class Tables:
         except NotFound as error:
             if not error.may_have_happened:
                 raise
-        except SteleError as error:
-            if error.may_have_happened or error.slug not in _UNKNOWN_TO_OLDER_NODES:
-                raise
-            (await self._session.call(Request("DELETE", path, once=True))).check_empty()
 
     async def query_statistics(self) -> QueryStatistics:
         """Fetch one node's statistics on how queries access tables. See stele.query.plan.advice."""

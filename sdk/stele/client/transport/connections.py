@@ -150,7 +150,6 @@ class Connections:
             self._loop = loop
             self._session = duplex_session(
                 connector=self._connector(),
-                # Nodes send less to older clients, which have aiohttp's user agent.
                 headers={"User-Agent": f"stele-python/{__version__}", **self._headers},
                 proxy=None if self._folder else proxy_to_cluster(),
                 timeout=aiohttp.ClientTimeout(total=None, sock_connect=HANDSHAKE_TIMEOUT_S),

@@ -128,8 +128,6 @@ class Request:
     """For a request that writes nothing although its method is not GET."""
     unrepeated: tuple[str, ...] = ()
     """Problems that are raised at once although they are temporary, because the caller handles them."""
-    instead_of_cosigners: Callable[[], Mapping[str, str]] = dict
-    """Returns fallback query parameters for nodes of the first release, which reject `cosigners`."""
     documents: Collection[DocumentName] = ()
     """The documents that this request writes. It commits after this client's earlier writes to them."""
     extra_wait_s: float = 0.0
@@ -182,20 +180,6 @@ class Request:
             attempt_timeout_s=self.attempt_timeout_s + extra_s,
             extra_wait_s=extra_s,
         )
-
-    def for_older_node(self, error: SteleError) -> Request | None:
-        """Return this request without the timeout or `cosigners` parameter that an older node has rejected.
-
-        Both only control how long the node waits. Returns None if no such parameter can be dropped.
-        """
-        query, problem = dict(self.query or {}), error.problem
-        if problem is None or problem.slug != "unknown-parameter":
-            return None
-        if problem.field == TIMEOUT:
-            return replace(self, query=query) if query.pop(TIMEOUT, None) == str(LONGEST) else None
-        if query.pop("cosigners", None) is None:
-            return None
-        return replace(self, query={**self.instead_of_cosigners(), **query})
 
     def url(self, endpoint: str) -> URL:
         return URL(endpoint + self.path, encoded=True).with_query(self.query)
@@ -640,8 +624,6 @@ class Transport:
                 await self._check(url, response)
             except BaseException as error:
                 response.close()
-                if isinstance(error, Invalid) and (older := request.for_older_node(error)) is not None:
-                    return await self._response(older, None, authorization)
                 if isinstance(error, Exception) and body is None and _tries_next_endpoint(request, error):
                     refusal = error
                     continue

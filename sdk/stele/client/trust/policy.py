@@ -336,15 +336,6 @@ class Guard:
         """
         return {"cosigners": self._cosigners} if self._cosigners else dict(AWAITED_MAJORITY.get() or {})
 
-    def legacy_wait_query(self) -> dict[str, str]:
-        """Query parameters that make a node of the first release wait for cosignatures.
-
-        They give a number of replicas, and the names of witnesses.
-        """
-        signers = self.policy.nearest_signers()
-        outside = [each.key.name for each in signers if each.url is not None]
-        return {"cosignatures": str(len(signers) - len(outside)), "witnesses": ",".join(outside)}
-
     def size_of(self, remembered: Remembered) -> int:
         """The size of a remembered checkpoint."""
         return self._open(remembered).size

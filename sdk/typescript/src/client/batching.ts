@@ -19,7 +19,7 @@ import type { Turn } from "./write-order.js";
 /** A request holds back later writes for twice the time that the last one took, within these bounds. */
 const HOLD_MS_MIN = 10;
 const HOLD_MS_MAX = 50;
-/** How long writes go alone after a batch was refused, as by a node of an older version. */
+/** How long writes go alone after a batch was refused, as by a proxy. */
 const PAUSE_MS = 60_000;
 const WRITE_SIZE_BYTES_MAX = 16 * 1024;
 const WRITES_PER_BATCH_MAX = 100;
@@ -62,7 +62,6 @@ export class Batches {
   readonly send: Send;
   readonly timeoutMs: number;
   pausedUntilMs = 0;
-  seriesPausedUntilMs = 0;
   /** Writes that wait for earlier writes of their documents. */
   readonly following = new Map<Turn, Held>();
   /** By ledger and credentials. An idle queue is removed. */
@@ -104,7 +103,7 @@ export class Batches {
   *series(first: Held): Generator<Held> {
     yield first;
     const { turn, headers } = first.attempt;
-    if (!turn?.followers.length || performance.now() < this.seriesPausedUntilMs) return;
+    if (!turn?.followers.length) return;
     const taken = new Set([turn]);
     for (const { followers } of taken) {
       for (const follower of followers) {
@@ -340,9 +339,7 @@ class Batch {
     const error = errorOf(body(), status);
     const goAlone = hasCode(error, "upgrade-incomplete") || (status < 500 && status !== 429);
     if (goAlone && !hasCode(error, "unauthenticated", "forbidden", "ledger-unknown")) {
-      // An older node may take batches without series.
-      const pause = this.#writes.some((held) => held.follows) ? "seriesPausedUntilMs" : "pausedUntilMs";
-      this.#queue.batches[pause] = performance.now() + PAUSE_MS;
+      this.#queue.batches.pausedUntilMs = performance.now() + PAUSE_MS;
     }
     for (const held of this.#waiting) {
       if (goAlone) {

@@ -189,7 +189,10 @@ export function errorOf(body: unknown, status = 500): SteleError {
     return new kind(`http-${status}`, `the response has HTTP status ${status} and no problem document`);
   }
   const code = problem.type.slice(PROBLEM_PREFIX.length);
-  return new (CLASSES.get(code) ?? classOf(problem.status))(code, problem.detail || code, { problem });
+  const isUnknown = code === "route-unknown" || code === "unknown-parameter";
+  const advice = isUnknown ? "; the node may be too old for this client: upgrade all nodes first" : "";
+  const kind = CLASSES.get(code) ?? classOf(problem.status);
+  return new kind(code, (problem.detail || code) + advice, { problem });
 }
 
 function classOf(status: number): typeof SteleError {
