@@ -13,6 +13,7 @@ import msgspec
 
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.receiver import limits
+from stele.receiver.former_keys import former_time, keys_by_content
 from stele.receiver.json_bodies import split
 from stele.receiver.json_values import is_small, parse_document, readable_fields, without_surrogates
 from stele.receiver.records import (
@@ -45,16 +46,14 @@ def _record(
     fields, document = parse_document(text) or (_key_fields(text, rules), None)
     if not RESERVED_FIELDS.isdisjoint(fields):
         document = None
-    times, has_id, readable = rules.times_in(fields), rules.has_id(fields), None
+    time, has_id, readable = rules.time_in(fields), rules.has_id(fields), None
     if document is None or len(document) > DOCUMENT_SIZE_BYTES_MAX:
         readable = form or readable_fields(text)
-        if times[0] is None:
-            times = rules.time_in(readable), None
-    time = times[0]
+        time = time or rules.time_in(readable)
     if has_id:
-        keys = rules.keys_by_content(document or text, *times)
+        keys = keys_by_content(rules, document or text, time, former_time(rules, fields))
     elif readable and rules.has_id(readable):
-        keys = rules.keys_by_content(document or text, time)
+        keys = keys_by_content(rules, document or text, time)
     else:
         keys = [key_by_position(time or arrived.time, arrived.batch_id, position)]
     record = record_of(keys[0], document, text, readable)

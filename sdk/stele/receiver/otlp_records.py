@@ -19,6 +19,7 @@ from stele.format.canonical import encode_parsed
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, INTEGER_MAX
 from stele.format.times import format_time
 from stele.receiver import limits
+from stele.receiver.former_keys import digests, keys_by_content
 from stele.receiver.json_values import fraction_of, is_too_deep, readable_fields
 from stele.receiver.otlp_encodings import Encoding, Group
 from stele.receiver.records import (
@@ -39,7 +40,7 @@ _MILLISECOND_NS = 1_000_000
 
 def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[Record]:
     """Split the body at once, and decode each record when it is needed. Raises Refusal."""
-    resources, digests, arrived = encoding.split(body), rules.digests(body), Arrival()
+    resources, batch_ids, arrived = encoding.split(body), digests(rules, body), Arrival()
     spans_time = _spans_time(encoding)
 
     def record(
@@ -56,9 +57,9 @@ def otlp_records(encoding: Encoding, body: bytes, rules: KeyRules) -> Iterator[R
         time = next(filter(None, map(time_of, times_ns)), None)
         attributes = fields.get("attributes")
         if field_of(attributes, UID_FIELD) or rules.has_id(attributes) or rules.has_id(fields):
-            keys = rules.keys_by_content(source, time)
+            keys = keys_by_content(rules, source, time)
         elif time is not None and (spans_time or any(time_ns % _MILLISECOND_NS for time_ns in times_ns)):
-            keys = [key_by_position(time, digest, position) for digest in digests]
+            keys = [key_by_position(time, each, position) for each in batch_ids]
         else:
             # Separate requests can be equal: JavaScript's clock gives many events the same millisecond.
             keys = [key_by_position(time or arrived.time, arrived.batch_id, position)]

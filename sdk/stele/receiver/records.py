@@ -54,7 +54,7 @@ class Record(msgspec.Struct, gc=False):
     document: bytes
     source: bytes
     former_keys: tuple[str, ...] = ()
-    """The keys under which earlier releases may have stored the record."""
+    """The other keys under which the record may be stored. See stele.receiver.former_keys."""
     warning: str | None = None
     batch_field: str | None = None
 
@@ -152,49 +152,31 @@ class KeyRules:
         return field_of(fields, self.id_field) not in (None, "")
 
     def time_in(self, fields: Mapping[str, object]) -> datetime | None:
-        return self.times_in(fields)[0]
-
-    def times_in(self, fields: Mapping[str, object]) -> tuple[datetime | None, ...]:
-        """The record's time, and then its time as release 0.4.0 reads it, if that may differ."""
         for path in self.time_fields:
-            if (value := field_of(fields, path)) is None:
-                continue
-            if time := time_of(value):
-                return (time,) if path in self._former_time_fields else (time, None)
-            if time := _local_time_of(value, self.time_zone):
-                former = (time_of(field_of(fields, each)) for each in self._former_time_fields)
-                return time, next(filter(None, former), None)
-        return (None,)
-
-    @cached_property
-    def _former_time_fields(self) -> tuple[str, ...]:
-        """Release 0.4.0 takes only one --time-field."""
-        return TIME_FIELDS if self.time_fields == TIME_FIELDS else self.time_fields[:1]
+            value = field_of(fields, path)
+            if value is not None and (time := time_of(value) or _local_time_of(value, self.time_zone)):
+                return time
+        return None
 
     @cached_property
     def _keyed_hash(self) -> hmac.HMAC | None:
         """Copying this hash costs less than setting up the secret for each record."""
         return None if self.secret is None else hmac.new(self.secret, digestmod="sha256")
 
-    def digests(self, content: bytes) -> list[str]:
-        """The hash for a new key, and then the hash that a receiver without a secret has used."""
-        plain = hashlib.sha256(content).hexdigest()[:_DIGEST_LENGTH]
+    def digest(self, content: bytes) -> str:
+        """The hash of a record or request, for its key."""
         if self._keyed_hash is None:
-            return [plain]
+            return plain_digest(content)
         keyed = self._keyed_hash.copy()
         keyed.update(content)
-        return [keyed.hexdigest()[:_DIGEST_LENGTH], plain]
-
-    def keys_by_content(self, content: bytes, *times: datetime | None) -> list[str]:
-        """Derive a record's key, and then its former keys, from its content and the readings of its time.
-
-        Used for records that contain an id: only then does equal content imply a duplicate.
-        """
-        prefixes = dict.fromkeys(map(_key_prefix, times))
-        return [prefix + digest for digest in self.digests(content) for prefix in prefixes]
+        return keyed.hexdigest()[:_DIGEST_LENGTH]
 
 
-def _key_prefix(time: datetime | None) -> str:
+def plain_digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()[:_DIGEST_LENGTH]
+
+
+def key_prefix(time: datetime | None) -> str:
     return UNTIMED_PREFIX if time is None else time_prefix(time) + "-"
 
 
