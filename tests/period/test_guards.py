@@ -8,9 +8,8 @@ import json
 import msgspec
 import pytest
 
-from node.problems import Problem
 from stele.cli.series import periods as commands
-from stele.client import Client, Conflict, Forbidden, Invalid, Put
+from stele.client import Client, Forbidden, Invalid, Put
 from stele.client.queries.postgres import Statement
 from stele.journal.exporting import export_journal
 from stele.period.deletion import Archive, obstacle_of
@@ -134,18 +133,3 @@ def test_a_table_of_postgresqls_dialect_is_copied_whole(log, columns):
     if "serial" in columns:
         run(new.name, "INSERT INTO acts DEFAULT VALUES")
         assert new.get("acts", "1").data["at"]
-
-
-def test_an_older_node_that_cannot_copy_a_table_is_explained(log, monkeypatch):
-    def refuse(*_):
-        raise Problem("invalid-field", "Object contains unknown field `like`", field="like")
-
-    body = {"dialect": "postgres", "statement": "CREATE TABLE acts (n integer)"}
-    assert log.node.ask("POST", f"/v1/ledgers/{log.rotate()}/query", body).status == 200
-    monkeypatch.setattr("node.api.v1.tables.require", refuse)
-    with pytest.raises(Conflict, match=r"'acts'.*original statement"):
-        log.rotate(1)
-    first, second = map(log.client.ledger, log.ledgers())
-    assert log.node.ask("POST", f"/v1/ledgers/{second.name}/query", body).status == 200
-    assert log.rotate() == second.name
-    assert second.table("acts").declaration == first.table("acts").declaration

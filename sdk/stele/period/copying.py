@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -12,7 +11,6 @@ from stele.client import (
     BlockingLedger,
     ConditionFailed,
     Conflict,
-    Invalid,
     NotFound,
     TableInfo,
 )
@@ -47,7 +45,7 @@ def copy_definitions(
     for table in [each for each in tables if each.name not in present]:
         declaration = table.declaration or Declaration()
         # A table that exists with another declaration is compared below.
-        with suppress(ConditionFailed), _explaining_older_nodes(table.name, source.name, target.name):
+        with suppress(ConditionFailed):
             target.create_table(
                 table.name,
                 definitions_of(replace(declaration, references=())),
@@ -63,10 +61,9 @@ def copy_definitions(
             and wanted != copy.declaration
             and (wanted.references or table.definitions == copy.definitions)
         ):
-            with _explaining_older_nodes(table.name, source.name, target.name):
-                copy = target.declare_table(
-                    table.name, definitions_of(wanted), like=_ledger_to_copy(source, wanted)
-                )
+            copy = target.declare_table(
+                table.name, definitions_of(wanted), like=_ledger_to_copy(source, wanted)
+            )
         _compare(table, copy, source.name, target)
         for index in table.indexes:
             if index.state != "failed":
@@ -109,25 +106,10 @@ def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
 def _ledger_to_copy(source: BlockingLedger, declaration: Declaration) -> str | None:
     """Return the ledger whose table the server must copy, or None if sending `declaration` is enough.
 
-    This is the `like` option of table creation. Older nodes refuse it, so it is sent only for fields that a
-    definition cannot fully express.
+    This is the `like` option of table creation. Only fields that a definition cannot express need it.
     """
     is_stated = all(each.with_note("mirrors") == each.released_form for each in declaration.fields)
     return None if is_stated else source.name
-
-
-@contextmanager
-def _explaining_older_nodes(table: str, source: str, target: str) -> Iterator[None]:
-    try:
-        yield
-    except Invalid as error:
-        if "unknown field `like`" not in str(error):
-            raise
-        raise Conflict(
-            f"{source} stays open, because nodes before 0.5.0 cannot copy the PostgreSQL types and defaults "
-            f"of table {table!r}: upgrade them, or create it anew in {target} with the original statement; "
-            "then repeat the command"
-        ) from error
 
 
 def _compare(table: TableInfo, copy: TableInfo, source: str, target: BlockingLedger) -> None:
