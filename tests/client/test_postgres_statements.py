@@ -10,7 +10,6 @@ from itertools import count
 from unittest.mock import patch
 
 import pytest
-from msgspec.structs import replace
 
 from node import limits
 from node.problems import Problem
@@ -21,7 +20,6 @@ from stele.client import Client, SteleError, verify_query_receipt
 from stele.client.queries.postgres import Statement, sqlstate_of
 from stele.verify import TrustPolicy, VerificationError
 from stele.wire.postgres import Column, Description
-from stele.wire.problem_rules import is_unparsable
 from tests.client.served import drop, proxying
 from tests.client.test_cosigned_answers import answers, cluster  # noqa: F401
 
@@ -320,7 +318,5 @@ async def test_only_a_syntax_error_has_the_rule_grammar(sql, table):
             await sql.describe(text)
         problem = caught.value.problem
         assert problem.sqlstate == "42601"
-        # Nodes of 0.3.0 send no rule.
-        assert is_unparsable(replace(problem, rule=None)) == is_unparsable(problem)
         rules.append(problem.rule)
     assert rules == ["grammar", "grammar", None]

@@ -26,7 +26,6 @@ from storage.outcomes import Refused
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
 
-# Not a parameter, which older nodes would refuse.
 _MOVE = Header(
     "Stele-Move",
     "With `finish`: the ledger has moved here with all its holds, so expiry is not paused.",
@@ -192,7 +191,7 @@ def _lacks_contents(writer: Writer, ledger: str) -> bool:
 
 
 async def _check_id(writer: Writer, ledger: str, ledger_id: str) -> None:
-    """Raise Problem if `ledger_id` belongs to another ledger. Older replicas do not check this."""
+    """Raise Problem if `ledger_id` belongs to another ledger."""
     await writer.reads.strong()
     taken = writer.store.machine.refusal_of_id(ledger, ledger_id, {})
     if taken is not None:

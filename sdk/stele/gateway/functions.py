@@ -1,7 +1,6 @@
 """Answers a SELECT that only calls session functions, such as `SELECT version()`, or `stele_receipt`.
 
-Drivers send such queries when they connect. The gateway answers them itself, because nodes of version 0.3.0
-lack these functions.
+Drivers send such queries when they connect. The gateway answers them itself.
 """
 
 from __future__ import annotations

@@ -191,7 +191,7 @@ class Transactions:
                 raise Refusal(LIMIT_EXCEEDED, f"{error}; split the transaction, or {ADVICE}") from error
             try:
                 await self.commit_part()
-            except TransactionEnded:  # Older nodes end a transaction that is full.
+            except TransactionEnded:  # Some limits end the transaction.
                 raise error from None
             return await self._write(statement)
 

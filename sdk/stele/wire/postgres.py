@@ -13,10 +13,10 @@ DEFAULT_ZONE: Final = "UTC"
 """The default `time_zone`. Requests and receipts omit it, as older nodes and verifiers reject that field."""
 
 USER_HEADER: Final = "Stele-User"
-"""The HTTP header with an unauthenticated client's percent-encoded `current_user`. Old nodes ignore it."""
+"""The HTTP header with an unauthenticated client's percent-encoded `current_user`."""
 
 NOW_HEADER: Final = "Stele-Now"
-"""The header that fixes now() across several requests, in microseconds since 1970. Older nodes ignore it."""
+"""The header that fixes now() across several requests, in microseconds since 1970."""
 
 SERIALIZATION_FAILURE: Final = "40001"
 """Nothing was written, and running the transaction again may help."""

@@ -13,10 +13,7 @@ TIMEOUT_S_MAX = 86_400
 """The longest query timeout that any node allows."""
 
 PROGRESS = "Stele-Progress"
-"""The request header that adds progress lines, `{"documents_read": n}`, to a streamed query response.
-
-Older nodes ignore it.
-"""
+"""The request header that adds progress lines, `{"documents_read": n}`, to a streamed query response."""
 
 
 def extra_wait_s(timeout_s: float | None) -> float:

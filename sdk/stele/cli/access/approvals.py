@@ -46,9 +46,7 @@ def show_rules(
 ) -> None:
     """Show the approval rules of a table."""
     with session.open() as client:
-        reached = client.ledger(ledger)
-        found = reached.approval_rules(table, verify=False if unverified else None)
-        reached.info()  # Warns of a copy, also if the node is too old to mark its answers.
+        found = client.ledger(ledger).approval_rules(table, verify=False if unverified else None)
         _show_rules(session, found)
 
 

@@ -95,10 +95,8 @@ def list_holds(
     with session.open_unproved("a list of holds", unverified=unverified) as client:
         if series:
             return series_holds.show(client, ledger, table, session.printer(), HOLD_COLUMNS)
-        reached = client.ledger(ledger)
         with hinting_at_series(client, ledger):
-            holds = reached.retention(name, verify=False).holds
-        reached.info()  # Warns of a copy, also if the node is too old to mark its answers.
+            holds = client.ledger(ledger).retention(name, verify=False).holds
     session.printer().items([each for each in holds if table in (name, each.table_id)], HOLD_COLUMNS)
     return Exit.OK
 
@@ -110,9 +108,7 @@ def show_hold(ledger: str, table: str, hold: int, /, *, session: Session = SESSI
     With a policy or key, it is proved.
     """
     with session.open() as client:
-        reached = client.ledger(ledger)
-        shown = reached.hold(table, hold)
-        reached.info()  # Warns of a copy, also if the node is too old to mark its answers.
+        shown = client.ledger(ledger).hold(table, hold)
     session.printer(signed=True).item(shown)
 
 

@@ -701,7 +701,7 @@ class Transaction:
             # Otherwise, it would never be committed if others write to the table all the time.
             try:
                 await self.commit_again({**self._evaluated, "signed": signed})
-            except (ConditionFailed, Invalid):  # Invalid: the node is of an older version.
+            except (ConditionFailed, Invalid):  # The conflict makes the function run again.
                 raise error from None
             state.note_committed(None)
 

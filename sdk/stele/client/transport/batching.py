@@ -61,7 +61,6 @@ class Batches:
 
     def __init__(self) -> None:
         self.paused_until_s = 0.0
-        self.series_paused_until_s = 0.0
         self.hold_s = BATCH_HOLD_S_MIN
         self.tasks: set[asyncio.Task[None]] = set()
         self._queues: weakref.WeakValueDictionary[Destination, Queue] = weakref.WeakValueDictionary()
@@ -246,11 +245,7 @@ class Queue:
         A write is dequeued only if all writes that it depends on have been yielded.
         """
         yield first
-        if (
-            first.turn is None
-            or not first.turn.followers
-            or time.monotonic() < self.batches.series_paused_until_s
-        ):
+        if first.turn is None or not first.turn.followers:
             return
         taken, candidates = {first.turn}, deque(first.turn.followers)
         while candidates:
@@ -323,11 +318,7 @@ class _Batch:
 
     def _send_alone(self, refusal: Exception) -> None:
         if retry.slug_of(refusal) not in ("unauthenticated", "forbidden"):
-            batches, until_s = self._queue.batches, time.monotonic() + BATCHES_PAUSE_S
-            if any(each.follows for each in self._writes):  # An older node may take batches without series.
-                batches.series_paused_until_s = until_s
-            else:
-                batches.paused_until_s = until_s
+            self._queue.batches.paused_until_s = time.monotonic() + BATCHES_PAUSE_S
         for each in self._writes:
             if is_refusal(refusal):
                 each.batch = None

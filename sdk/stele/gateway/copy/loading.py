@@ -57,7 +57,7 @@ class Loader:
         self.names = copy.columns or tuple([each.name for each in declaration.fields]) or ("key", "data")
         self.types: list[str] = []
         has_identity = any(each.notes.identity for each in declaration.fields)
-        self._overriding = "OVERRIDING SYSTEM VALUE" if has_identity else ""  # Older nodes refuse it.
+        self._overriding = "OVERRIDING SYSTEM VALUE" if has_identity else ""
         self._references_itself = any(each.table == copy.table for each in declaration.references)
         self._waiting: list[_Line] = []
         self._parts: list[tuple[NextPart, list[_Line]]] = []

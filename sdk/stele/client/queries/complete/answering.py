@@ -291,7 +291,7 @@ class Answering:
         except Invalid as error:
             if not wanted.request.group_fields or error.problem is None:
                 raise
-            self._has_subtotals = False  # A node of version 0.2.0 proves only the rows of groups.
+            self._has_subtotals = False  # The node refuses these groups, so prove their rows.
             raise _Outdated from error
         except (NotFound, Conflict) as error:
             if self.has_emitted or error.slug not in (*_NO_ROOT, *_NO_TABLE):
