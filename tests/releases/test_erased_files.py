@@ -62,7 +62,6 @@ def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_
                 for each in (b"1", b"2"):
                     files.attach("t", key, each, name="a")
                 files.put("t", key, {})
-            assert files.download("t", "late", "a", io.BytesIO()).version == 2
             erase_correction(files, "early")
 
             moved.attach("t", "gone", gone * (CHUNK_SIZE_BYTES // 2), name="a", data={})
@@ -83,6 +82,7 @@ def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_
             assert (files_with(tmp_path, gone), bool(files_with(tmp_path, kept))) == ([], True)
             assert moved.info().departure.size == size
 
+            assert files.download("t", "late", "a", io.BytesIO()).version == 2
             erase_correction(files, "late")
             for key, current in (("early", []), ("late", ["b"])):
                 assert [each.name for each in files.attachments("t", key)] == current

@@ -125,6 +125,20 @@ def prepare(members, release, policy):
     return urls
 
 
+def write_before(release, policy, urls):
+    """Write to a release's cluster, and return the acknowledged writes."""
+    if release != FIRST:
+        with writing(tree_of(release), policy, urls) as writer:
+            writer.write_more()
+        return writer.acknowledged()
+    # The writer's verified reads need a later node.
+    writes = [(f"k{number % 16}", number) for number in range(60)]
+    with BlockingClient(urls) as client:
+        for key, number in writes:
+            client.ledger(LEDGER).put("cars", key, {"n": number})
+    return writes
+
+
 def check_writes(members, urls, acknowledged, policy):
     """The cluster has exactly the acknowledged writes. Stops it, to check the stores."""
     with BlockingClient(urls) as reader:
@@ -159,9 +173,7 @@ def test_an_earlier_cluster_stops_upgrades_and_starts(release, tmp_path):
     policy = tmp_path / "policy"
     with cluster_of(release, tmp_path) as members:
         urls = prepare(members, release, policy)
-        with writing(None if release == FIRST else tree_of(release), policy, urls) as writer:
-            writer.write_more()
-        earlier = writer.acknowledged()
+        earlier = write_before(release, policy, urls)
         for node_id in members.http:
             members.kill(node_id)  # Unlike a clean stop, this can leave unapplied entries.
         members.trees.clear()
