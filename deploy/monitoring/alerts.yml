@@ -194,8 +194,7 @@ groups:
           summary: "{{ $labels.instance }} has refused lines of a bulk load"
           action: "Check that the sender reads the response's body. Log shippers need stele gateway logs (docs/develop/logs.md)"
       - alert: SteleNoBackup
-        # A node of 0.5.0 or earlier knows only what it has sent.
-        expr: time() - max by (job) (max_over_time(stele_job_success_timestamp_seconds{kind="backup"}[1d]) or ignoring (kind) max_over_time(stele_backup_sent_timestamp_seconds[1d])) > 86400
+        expr: time() - max by (job) (max_over_time(stele_job_success_timestamp_seconds{kind="backup"}[1d])) > 86400
         for: 1d
         labels: {severity: warning}
         annotations:

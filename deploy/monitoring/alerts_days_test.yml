@@ -6,8 +6,8 @@ tests:
   - name: backups end after one, whose node restarts
     interval: 5m
     input_series:
-      - {series: 'stele_backup_sent_timestamp_seconds{job="stele", instance="n0"}', values: "0x240 72000x12 0x700"}
-      - {series: 'stele_backup_sent_timestamp_seconds{job="stele", instance="n1"}', values: "0x950"}
+      - {series: 'stele_job_success_timestamp_seconds{job="stele", instance="n0", kind="backup"}', values: "0x240 72000x12 0x700"}
+      - {series: 'stele_job_success_timestamp_seconds{job="stele", instance="n1", kind="backup"}', values: "0x950"}
     alert_rule_test:
       - {alertname: SteleNoBackup, eval_time: 60h, exp_alerts: []}
       - alertname: SteleNoBackup
@@ -43,14 +43,12 @@ tests:
             exp_annotations:
               summary: "No job of bank-source-shop-compare has succeeded for more than two days"
               action: "Look at the CronJob and the logs of its pods"
-  - name: a backup counts once it is stored, unless its node takes no report
+  - name: a backup counts once it is stored
     interval: 30m
     input_series:
       - {series: 'stele_backup_sent_timestamp_seconds{job="stele/failing"}', values: "0+1800x120"}
       - {series: 'stele_job_success_timestamp_seconds{job="stele/failing", kind="backup"}', values: "0x120"}
       - {series: 'stele_job_success_timestamp_seconds{job="stele/well", kind="backup"}', values: "0+1800x120"}
-      - {series: 'stele_backup_sent_timestamp_seconds{job="stele/mixed", instance="old"}', values: "0+1800x120"}
-      - {series: 'stele_job_success_timestamp_seconds{job="stele/mixed", instance="new", kind="backup"}', values: "0x120"}
     alert_rule_test:
       - alertname: SteleNoBackup
         eval_time: 50h

@@ -216,18 +216,23 @@ def test_an_alarm_fails_its_check_and_its_text_is_not_shared(
     assert "PLANTED" not in str(found.nodes["n1"].shareable())
 
 
-def test_an_older_node_passes_only_what_it_reports(sound: Diagnostics) -> None:
-    assert faults(
-        with_report(
-            sound, version="0.1.0", metrics=[], reports_credentials=False, readiness=Readiness(["full"])
-        )
-    ) >= {
-        "versions failed versions-differ",
-        "tokens unchecked not-reported",
-        "scrub unchecked not-reported",
-        "disks unchecked not-reported",
-        "alarms failed alarm",
-    }
+def test_no_check_passes_with_a_node_that_is_too_old(sound: Diagnostics) -> None:
+    found = with_report(sound, metrics=[], readiness=Readiness(["full"]))
+    assert faults(found) >= {f"{each.check} unchecked not-reported" for each in judge(sound)}
+
+
+def test_different_versions_fail(sound: Diagnostics) -> None:
+    assert faults(with_report(sound, version="99.0.0")) == {"versions failed versions-differ"}
+
+
+def test_an_old_backup_that_no_job_has_reported_fails(sound: Diagnostics) -> None:
+    nodes = {}
+    for node, report in sound.nodes.items():
+        assert isinstance(report.metrics, list)
+        unreported = [each._replace(value=0) if "_job_" in each.name else each for each in report.metrics]
+        nodes[node] = replace(report, metrics=unreported)
+    later = replace(sound, nodes=nodes, at=sound.at + timedelta(days=2))
+    assert faults(later) == {"backup failed backup-old"}
 
 
 def test_an_overdue_scrub_fails(sound: Diagnostics) -> None:
@@ -254,16 +259,3 @@ def test_a_scrub_that_is_off_does_not_pass(sound: Diagnostics) -> None:
     assert isinstance(metrics, list)
     off = [each._replace(value=0) if "scrub" in each.name else each for each in metrics]
     assert faults(with_report(sound, metrics=off)) == {"scrub failed scrub-off"}
-    older = [each for each in off if each.name != "stele_scrub_enabled"]
-    assert faults(with_report(sound, metrics=older)) == {"scrub unchecked not-reported"}
-
-
-def test_nodes_that_take_no_report_pass_no_backup(sound: Diagnostics) -> None:
-    nodes = {}
-    for node, report in sound.nodes.items():
-        assert isinstance(report.metrics, list)
-        nodes[node] = replace(report, metrics=[each for each in report.metrics if "_job_" not in each.name])
-    assert faults(replace(sound, nodes=nodes)) == {"backup unchecked not-reported"}
-    assert faults(replace(sound, nodes=nodes, at=sound.at + timedelta(days=2))) == {
-        "backup failed backup-old"
-    }

@@ -9,7 +9,7 @@ from typing import Literal, get_args
 
 import msgspec
 
-from stele.cli.cluster.diagnostics import TOKEN_GAUGE, Diagnostics, NodeReport
+from stele.cli.cluster.diagnostics import Diagnostics, NodeReport
 from stele.cli.cluster.metric_samples import Sample
 from stele.client import ClusterStatus, Forbidden, SteleError
 from stele.wire.cluster import JobKind
@@ -20,6 +20,7 @@ BACKUP_AGE_S_MAX = 26 * 3_600
 """Maximum age of the newest backup: a day, plus two hours for the nightly backup to finish."""
 SAVED_CHECKPOINTS_AGE_S_MAX = 26 * 3_600
 EXPIRY_NOTICE_S = 14 * 86_400
+_TOKEN_GAUGE = "stele_token_expiry_timestamp_seconds"  # noqa: S105
 
 Check = Literal[
     "voters",
@@ -63,7 +64,7 @@ _CHECK_OF_ALARM: dict[str, Check] = {
     "archive-gap": "backup",
 }
 _CHECK_OF_EXPIRY: dict[str, Check] = {
-    TOKEN_GAUGE: "tokens",
+    _TOKEN_GAUGE: "tokens",
     "stele_client_certificate_expiry_timestamp_seconds": "certificates",
 }
 _CHECK_OF_WARNING: dict[str, Check] = {"zone-majority": "zones", "disk-low": "disks", "clock-off": "alarms"}
@@ -87,6 +88,7 @@ def judge(found: Diagnostics, skipped: Collection[Check] = ()) -> list[Finding]:
     """
     faults = [*_membership(found.status), *_versions(found), *_backup(found), *_credentials(found)]
     for node, report in found.nodes.items():
+        faults += _too_old(node, report)
         faults += [*_access_control(node, report), *_alarms(node, report), *_metrics(node, report)]
     findings = []
     for check in get_args(Check):
@@ -101,7 +103,7 @@ def judge(found: Diagnostics, skipped: Collection[Check] = ()) -> list[Finding]:
 def lacks_outside_evidence(found: Diagnostics) -> bool:
     """Whether the nodes know of no witness, timestamp authority or recently saved checkpoints.
 
-    False if no node can tell, because its metrics are unavailable or its version does not report this.
+    False if no node can tell, because its metrics are unavailable.
     """
     metrics = [each.metrics for each in found.nodes.values() if not isinstance(each.metrics, SteleError)]
     attesters = [each.value for samples in metrics for each in _named(samples, "stele_checkpoint_attesters")]
@@ -123,9 +125,12 @@ def _unanswered(check: Check, error: SteleError, node: str = "") -> Finding:
     return Finding(check, "unchecked", node, "no-answer", " ".join(str(error).split()), remedy)
 
 
-def _unreported(check: Check, node: str) -> Finding:
-    remedy = "upgrade the node (docs/operate/upgrade.md)"
-    return Finding(check, "unchecked", node, "not-reported", "its version does not report this", remedy)
+def _too_old(node: str, report: NodeReport) -> Iterator[Finding]:
+    """No check passes with a node that lacks the newest of the gauges that the checks read."""
+    if not isinstance(report.metrics, SteleError) and _succeeded_s(report.metrics, "backup") is None:
+        remedy = "upgrade the node (docs/operate/upgrade.md)"
+        for check in get_args(Check):
+            yield Finding(check, "unchecked", node, "not-reported", "the node is too old", remedy)
 
 
 def _named(samples: list[Sample], name: str) -> list[Sample]:
@@ -189,10 +194,7 @@ def _backup(found: Diagnostics) -> Iterator[Finding]:
             continue
         sent = [each.value for each in _named(report.metrics, "stele_backup_sent_timestamp_seconds")]
         sent_s = max([sent_s, *sent])
-        if (succeeded_s := _succeeded_s(report.metrics, "backup")) is not None:
-            stored_s = max(stored_s, succeeded_s)
-        elif not sent or sent[0] >= oldest_s:
-            unknown.append(_unreported("backup", node))
+        stored_s = max(stored_s, _succeeded_s(report.metrics, "backup") or 0.0)
     if stored_s >= oldest_s:
         return
     if unknown:
@@ -214,12 +216,10 @@ def _credentials(found: Diagnostics) -> Iterator[Finding]:
     for node, report in found.nodes.items():
         if isinstance(report.metrics, SteleError):
             yield from (_unanswered(check, report.metrics, node) for check in _CHECK_OF_EXPIRY.values())
-        elif not report.reports_credentials:
-            yield from (_unreported(check, node) for check in _CHECK_OF_EXPIRY.values())
         else:
             for name, labels, end_s in report.metrics:
                 if name in _CHECK_OF_EXPIRY:
-                    kind = f"token {labels['token']}" if name == TOKEN_GAUGE else "client certificate"
+                    kind = f"token {labels['token']}" if name == _TOKEN_GAUGE else "client certificate"
                     key = _CHECK_OF_EXPIRY[name], f"the {kind} of {labels['principal']}"
                     # A client may have sent its renewed certificate to one node only.
                     ends_s[key] = max(end_s, ends_s.get(key, 0.0))
@@ -247,8 +247,6 @@ def _alarms(node: str, report: NodeReport) -> Iterator[Finding]:
             yield _unanswered(check, report.readiness, node)
         return
     texts, codes = report.readiness.alarms, report.readiness.alarm_codes
-    if texts and not codes:
-        yield from (_unreported(check, node) for check in checks - {"alarms"})
     for text, code in zip_longest(texts, codes, fillvalue="alarm"):
         yield _failed(_CHECK_OF_ALARM.get(code, "alarms"), code, text, node)
 
@@ -265,12 +263,8 @@ def _metrics(node: str, report: NodeReport) -> Iterator[Finding]:
 
 
 def _scrub(node: str, values: dict[str, float]) -> Iterator[Finding]:
-    age_s = values.get("stele_scrub_age_seconds")
-    # A node without the first gauge shows only by its work that its scrub is on.
-    is_on = any(map(values.get, ("stele_scrub_enabled", "stele_scrub_blocks", "stele_scrub_rounds")))
+    age_s = values.get("stele_scrub_age_seconds", 0.0)
     if values.get("stele_scrub_enabled") == 0:
         yield _failed("scrub", "scrub-off", "the scrub is turned off", node)
-    elif age_s is not None and age_s > SCRUB_AGE_S_MAX:
+    elif age_s > SCRUB_AGE_S_MAX:
         yield _failed("scrub", "scrub-overdue", f"no round ended for {age_s / 86_400:.0f} days", node)
-    elif age_s is None or not is_on:
-        yield _unreported("scrub", node)

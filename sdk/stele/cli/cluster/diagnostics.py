@@ -15,7 +15,6 @@ from stele.client import Client, ClusterStatus, MemberStatus, SteleError, Unavai
 from stele.wire.access import Whoami
 from stele.wire.cluster import Readiness
 
-TOKEN_GAUGE = "stele_token_expiry_timestamp_seconds"  # noqa: S105
 _TIMEOUT_S = 10.0
 T = TypeVar("T")
 
@@ -28,8 +27,6 @@ class NodeReport:
     whoami: Whoami | SteleError
     readiness: Readiness | SteleError
     metrics: list[Sample] | SteleError
-    reports_credentials: bool = False
-    """Whether the node's metrics define the gauges of tokens and client certificates, even if empty."""
 
     def shareable(self) -> dict[str, object]:
         """The report without texts of alarms and errors, which can quote settings."""
@@ -69,7 +66,7 @@ async def _report(connection: Connection, member: MemberStatus) -> NodeReport:
     if isinstance(metrics, SteleError):
         # /readyz hides its alarms from a caller who may not read metrics.
         return NodeReport(version, whoami, metrics if readiness == Readiness() else readiness, metrics)
-    return NodeReport(version, whoami, readiness, parse_samples(metrics), TOKEN_GAUGE in metrics)
+    return NodeReport(version, whoami, readiness, parse_samples(metrics))
 
 
 async def _confirm_node(client: Client, member: MemberStatus) -> None:
