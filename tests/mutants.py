@@ -35,7 +35,7 @@ VERIFY_TESTS = """
     tests/query/test_index_values.py tests/query/test_totals.py tests/query/test_key_reading.py
     tests/query/test_exact_values.py tests/node/api/test_proofs.py tests/node/api/test_erasures.py
     tests/client/test_guard.py tests/client/test_complete_queries.py tests/client/test_proved_changes.py
-    tests/releases/test_old_imports.py tests/releases/test_recorded.py
+    tests/releases/test_recorded.py
 """
 AREAS = {  # the number of mutants, the code, and the arguments of pytest
     "verify": (150, "sdk/stele/verify sdk/stele/rules", VERIFY_TESTS),

@@ -1,4 +1,4 @@
-"""Several histories in one archive, pruning, and the commands of release 0.6.0."""
+"""Several histories in one archive, and pruning."""
 
 import json
 import os

@@ -170,7 +170,7 @@ async def test_a_write_that_ends_while_held_is_never_sent(monkeypatch):
 
 
 @pytest.mark.parametrize(("slug", "status"), [("route-unknown", 404), ("upgrade-incomplete", 503)])
-async def test_older_nodes_get_single_requests(slug, status):
+async def test_a_refused_batch_leads_to_single_requests(slug, status):
     server = Recorder(lambda *_: problem(slug, status))
     async with serving(server.handle) as url, Client(url) as client:
         for keys in ("abc", "def"):

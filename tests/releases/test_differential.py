@@ -1,43 +1,25 @@
 """Generated statements have the outcomes of the previous release, except as docs/releases says."""
 
-from functools import cache
-
 import pytest
 
 from tests.house.tree import ROOT
 from tests.query import keyed
-from tests.releases import PREVIOUS, V0_2, V0_3, V0_7
+from tests.releases import PREVIOUS, V0_7
 from tests.releases.differential import aspects
 from tests.releases.differential.comparison import differences
 from tests.releases.differential.engines import keyed_script_of, outcomes_of, script_of
 from tests.releases.differential.entries import EXPLAINING, PAGES
 
 SEEDS = (*range(8), 14, 15)
-"""They show each of the REGRESSIONS. Choose them again after a change of the generator."""
-
-REGRESSIONS = {
-    "a name with two meanings": ({"name of two levels"}, aspects.VALUES),
-    "a decimal stored as a text": ({"choice of numbers", "write"}, aspects.TYPES),
-    "days beside a timestamp": ({"choice of times", "days"}, aspects.FAILS),
-    "the columns of a history": ({"history", "star"}, aspects.ORDER),
-    "the type of an array": ({"array"}, aspects.COLUMNS),
-    "a placeholder for no date": ({"impossible date"}, aspects.FAILS),
-}
-"""What 0.3.0 changed without need, by the traits of a statement and the aspect that differs."""
-
-
-@pytest.fixture(scope="module")
-def between(tmp_path_factory):
-    """The differences between two engines."""
-    scripts, scratch = [*map(script_of, SEEDS)], tmp_path_factory.mktemp("engines")
-    outcomes = cache(lambda release: outcomes_of(release, scripts, scratch))
-    return lambda old, new: differences(scripts, outcomes(old), outcomes(new))
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.system
-def test_each_difference_from_the_release_has_an_entry(between):
-    lacking = [each for each in between(PREVIOUS, None) if each.unexplained(EXPLAINING[PREVIOUS])]
+def test_each_difference_from_the_release_has_an_entry(tmp_path):
+    scripts = [*map(script_of, SEEDS)]
+    found = differences(scripts, *(outcomes_of(each, scripts, tmp_path) for each in (PREVIOUS, None)))
+    assert any(each.unexplained([]) for each in found) or not EXPLAINING[PREVIOUS]
+    lacking = [each for each in found if each.unexplained(EXPLAINING[PREVIOUS])]
     assert not lacking, "\n".join(map(str, lacking[:5]))
 
 
@@ -50,22 +32,6 @@ def test_the_order_of_a_primary_key_gives_the_outcomes_of_a_scan_in_0_7(tmp_path
     assert sum(bool(each.get("rows")) for each in old) > len(old) / 3
     found = [each for each in differences(scripts, old, new) if each.aspects != {aspects.FEWER_WARNINGS}]
     assert not found, "\n".join(map(str, found[:5]))
-
-
-@pytest.mark.timeout(300)
-@pytest.mark.extended
-@pytest.mark.parametrize("regression", REGRESSIONS)
-def test_the_regressions_between_the_releases_are_found(between, regression):
-    traits, aspect = REGRESSIONS[regression]
-    assert any(traits <= {*each.statement.traits} and aspect in each.aspects for each in between(V0_2, V0_3))
-
-
-@pytest.mark.timeout(300)
-@pytest.mark.extended
-def test_a_difference_without_an_entry_is_reported(between):
-    assert {aspects.FAILS, aspects.VALUES} <= {
-        a for each in between(V0_2, V0_3) for a in each.unexplained([])
-    }
 
 
 @pytest.mark.parametrize("version", PAGES)

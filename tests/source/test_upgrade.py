@@ -5,7 +5,7 @@
 import pytest
 
 from tests.postgres_server import postgres, postgres_server
-from tests.releases import V0_3, V0_4, python, tree_of
+from tests.releases import V0_3, V0_4, V0_8, python, tree_of
 from tests.source.mirrors import mirror, node
 
 pytestmark = pytest.mark.system
@@ -51,24 +51,16 @@ def test_only_what_has_changed_is_reconciled(mirror):
 
 
 @pytest.mark.slow
-def test_kept_tables_and_the_option_survive_a_rollback(mirror):
+def test_kept_tables_and_the_option_are_recalled_from_rewritten_settings(mirror):
     mirror.sql("CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u TABLE t")
     mirror.sql("CREATE TABLE w (LIKE t INCLUDING ALL); INSERT INTO w TABLE t")
     released(mirror, "postgres", "--once", "--table", "public.*", release=V0_4)
     mirror.sql("DROP TABLE w")
-    mirror.follow()
+    released(mirror, "postgres", "--once", release=V0_8)
     mirror.sql("DROP TABLE t")
-    mirror.follow("--keep-dropped")
+    released(mirror, "postgres", "--once", "--keep-dropped", release=V0_8)
     released(mirror, "reconcile", "--table", "public.*", release=V0_4)
-    assert "equal" in released(mirror, "compare", release=V0_4)
     mirror.sql("DROP TABLE u")
     mirror.follow()
     assert [len(mirror.rows(each)) for each in "tuw"] == [3, 3, 0]
     assert mirror.compare()["not_followed"].keys() == {'"public"."t"', '"public"."u"'}
-
-
-def test_the_released_compare_reads_what_this_source_has_written(mirror):
-    mirror.follow("--table", "t")
-    mirror.sql("ALTER TABLE t ADD n numeric DEFAULT 9.50")
-    mirror.follow()
-    assert "equal" in released(mirror, "compare", "--wait-s", 5)

@@ -12,7 +12,6 @@ from storage.database import directory, engine
 from storage.errors import FilesRemain, RewriteDeferred, StoreDamaged
 from storage.snapshot.received.receiver import ReceivedSnapshot
 from storage.store import Store
-from tests.releases import V0_6, V0_7, python, tree_of
 from tests.storage.apply.test_erasure import SECRET, erase, write
 from tests.storage.driver import committed
 
@@ -100,16 +99,6 @@ def test_checks_that_an_earlier_release_has_set_aside_are_deleted(driver, data, 
             shutil.copytree(folder, found / folder.name)
     assert directory.unused_databases(data)
     restart(driver)
-    check_erasure(driver)
-
-
-@pytest.mark.system
-@pytest.mark.parametrize("commit", [V0_6, V0_7])
-def test_an_earlier_release_deletes_the_checks_of_this_one(driver, data, commit):
-    crash_in_checks(driver, "backup")
-    module = "storage" if commit == V0_6 else "storage.database"
-    script = f"from {module} import directory as d; d.remove_copy(d.Path({str(data / 'backup')!r}))"
-    python(tree_of(commit), "-c", script)
     check_erasure(driver)
 
 

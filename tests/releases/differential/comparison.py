@@ -32,14 +32,11 @@ class Difference(NamedTuple):
 
 
 def differences(scripts, olds, news):
-    """The differences between the outcomes of two engines, shortest statement first.
-
-    An outcome is None if its engine lacks the statement's dialect.
-    """
+    """The differences between the outcomes of two engines, shortest statement first."""
     statements = [(script["seed"], each) for script in scripts for each in script["statements"]]
     found = [
         Difference(seed, each, old, new, aspects)
         for (seed, each), old, new in zip(statements, olds, news, strict=True)
-        if old and new and (aspects := aspects_of(old, new, is_ordered=each.is_ordered))
+        if (aspects := aspects_of(old, new, is_ordered=each.is_ordered))
     ]
     return sorted(found, key=lambda each: len(each.statement.text))

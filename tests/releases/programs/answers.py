@@ -1,4 +1,4 @@
-"""Run statements with the client of any release since 0.2.0: `answers.py URL < scripts > outcomes`.
+"""Run statements with the client of a release or of this checkout: `answers.py URL < scripts > outcomes`.
 
 Each line of the input has one ledger's steps and statements. Each line of the output has their outcomes.
 """
@@ -12,6 +12,7 @@ from decimal import Decimal
 from string import Template
 
 from stele.client import Client, Delete, Put, SteleError
+from stele.client.queries.postgres import Statement
 from stele.sql.connection import _description
 
 OF_THE_NODE = frozenset(("hash", "txId", "txTime", "strandId", "sequenceNo", "documentId"))
@@ -37,8 +38,6 @@ async def read(ledger, text, parameters, strict):
 
 
 async def read_as_postgres(ledger, text):
-    from stele.client.queries.postgres import Statement
-
     parts = [each async for each in ledger.postgres().run(Statement(text))]
     return {
         "rows": tagged([row for each in parts for row in each.rows]),
@@ -70,7 +69,7 @@ async def outcome_of(ledger, untyped, statement, blocks):
     parameters = [PARAMETERS[kind](value) for kind, value in statement["parameters"]]
     try:
         if statement["mode"] == "postgres":
-            return await read_as_postgres(ledger, text) if hasattr(ledger, "postgres") else None
+            return await read_as_postgres(ledger, text)
         if statement["target"]:
             return await write(ledger, untyped, text, parameters, statement["target"])
         return await read(ledger, text, parameters, statement["mode"] == "strict")
