@@ -75,7 +75,7 @@ class Learned(msgspec.Struct, frozen=True, array_like=True):
     surveys: dict[tuple[int, int], SavedSurvey] = {}
     """By the numbers of table and index."""
     key_surveys: dict[int, tuple[str | None, KeyShapes]] = {}
-    """By the number of the table. Release 0.7.0 ignores this member, and drops it when it saves."""
+    """By the number of the table. Rows of release 0.7.0 lack this member."""
     has_kinds: bool = False
     """Whether `surveys` record the kinds of values. Release 0.8.0 drops them, and this member."""
 

@@ -558,14 +558,14 @@ class Writer:
 def creation(
     ledger: str, table: str, origin: Origin, declaration: Declaration | None, *, write_once: bool
 ) -> CreateTable:
-    """Build the command that creates a table. A plain table uses a command that old nodes support."""
+    """Build the command that creates a table."""
     if declaration is None and not write_once:
         return CreateTable(ledger, table, *origin)
     return CreateDeclaredTable(ledger, table, *origin, declaration, write_once)
 
 
 def index_creation(ledger: str, table: str, index: IndexSettings, origin: Origin) -> CreateIndex:
-    """Build the command that creates an index: CreateIndex, which old nodes support, unless provable."""
+    """Build the command that creates an index."""
     common = ledger, table, index.name, tuple(index.fields), index.unique, *origin
     return CreateProvableIndex(*common, sum=index.sum) if index.provable else CreateIndex(*common)
 

@@ -38,8 +38,7 @@ class Chunks(msgspec.Struct, frozen=True, array_like=True):
 StoreSummary = tuple[Chunks | bytes, dict[str, tuple[Chunks | bytes, int]]]
 """A store's checksums, and the pages and entry count of each extent.
 
-Versions up to 0.6.0 save each list as bytes. They cannot decode `Chunks`, and so rebuild the file instead of
-leaving outdated trees in it.
+A file that version 0.6.0 or earlier has saved has each list as bytes.
 """
 
 

@@ -26,11 +26,6 @@ def _prefix(today: date, days: int) -> str:
     return f"expires-{today + days * _DAY}-"
 
 
-def is_expiring(key: str) -> bool:
-    """Whether a key has the form of one that expires. Its date is not checked."""
-    return _expiring(key) is not None
-
-
 def expires_at(key: str) -> int | None:
     """The end of a key's last day (UTC) in microseconds since the epoch; None if it does not expire."""
     found = _expiring(key)

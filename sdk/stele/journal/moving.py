@@ -182,7 +182,7 @@ class _Mover:
         fact = f"{rule}. While the source exists, repeat each later erasure there with `stele erasure repeat`"
         if lasting or (consent is not None and not consent(fact)):
             raise Conflict(f"{fact}: accept that with --keep-source")
-        if consent is None:  # Programs for version 0.2.0 move such ledgers without `keep_source`.
+        if consent is None:  # A program may move such a ledger without `keep_source`.
             self._observer.warn(f"warning: {fact}. --keep-source accepts that")
 
     def _keeping_rules(self) -> Iterator[str]:
@@ -207,8 +207,8 @@ class _Mover:
         while self.original.info().erasing:
             if time.monotonic() > deadline_s:
                 raise Unavailable(
-                    "the ledger has moved, but the source has not finished its erasures: upgrade all its "
-                    "nodes if some are older, and repeat the move to wait again"
+                    "the ledger has moved, but the source has not finished its erasures: repeat the move "
+                    "to wait again"
                 )
             time.sleep(_ERASING_POLL_S)
 

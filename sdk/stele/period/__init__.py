@@ -11,5 +11,5 @@ That ledger is the series' list. The package keeps these invariants:
 5. A period is verified, exported, recorded as deleted, and deleted, in this order. None of these steps
    depends on the beginning of another period.
 6. An export is removed only if its blocks are a prefix of the recorded export.
-7. Version 0.4.0 accepts every record, and deletes nothing sooner for ignoring a field.
+7. The last release accepts every record, and deletes nothing sooner for ignoring a field.
 """

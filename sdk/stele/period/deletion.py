@@ -32,7 +32,7 @@ _DRAFTS = re.compile(r"\.(?P<stem>[^.]+\.\w+)\..*")
 _NO_EXPORT = "nowhere"
 """The export name in the deletion record of a ledger that went missing, and so has no export.
 
-Version 0.4.0 requires a name in that record if exports are enabled.
+If exports are enabled, a deletion record without a name is ignored.
 """
 
 

@@ -195,7 +195,7 @@ def _apply(series: Series, record: Record, at: datetime) -> str | None:
     if isinstance(record, Settings):
         former = series.settings
         if former and record.erasable_after_days is None and record.keep_days == former.keep_days:
-            # Version 0.4.0 drops this field when it changes another setting.
+            # Version 0.4.0 dropped this field when it changed another setting.
             record = msgspec.structs.replace(record, erasable_after_days=former.erasable_after_days)
         if former and not record.may_follow(former):
             return "changes the unit, lowers the retention, or ends exports or their encryption"

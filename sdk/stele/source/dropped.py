@@ -32,7 +32,7 @@ def with_choice(settings: Settings, keeps_dropped: bool | None) -> Settings:
 
 
 async def recalled(ledger: Ledger, settings: Settings) -> Settings:
-    """Restore the settings about dropped tables, which an older release omits when it rewrites the settings.
+    """Restore the settings about dropped tables, which release 0.4.0 omitted when it rewrote the settings.
 
     `on_drop` and `is_kept` are taken from the history of the settings document.
     """

@@ -79,7 +79,7 @@ class Followed(msgspec.Struct, frozen=True, omit_defaults=True):
     is_kept: bool = False
     """Whether the PostgreSQL table was dropped and the ledger keeps its documents.
 
-    `is_removed` is then set too, for compatibility with release 0.4.0.
+    `is_removed` is then set too, as in the settings that are already stored.
     """
     is_recorded: bool = False
     """The table exists in the ledger."""

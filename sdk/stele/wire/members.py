@@ -22,7 +22,7 @@ _OMITTED = Meta(extra_json_schema={IS_REQUIRED: False})
 Omitted = Annotated[T, _OMITTED]
 """Nodes omit the member while it has its default."""
 Always = Annotated[T, Meta(extra_json_schema={IS_REQUIRED: True})]
-"""Marks a response field that current nodes always send. Its default is for responses of older nodes."""
+"""Marks a response field that nodes always send, although it has a default."""
 
 Count = Annotated[int, Meta(extra_json_schema={"minimum": 0, "maximum": (1 << 53) - 1})]
 ReadSeq = Annotated[

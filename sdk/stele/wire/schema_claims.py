@@ -1,7 +1,7 @@
 """Tag a schema statement with the version of the document that tracks its `stele schema apply` run.
 
 The leader can then refuse the statement if another run has taken over. The tag, called a claim, is a comment
-after the statement, because older nodes refuse unknown members of a request.
+after the statement, which is where clients and nodes of 0.8.0 put and expect it.
 """
 
 from __future__ import annotations

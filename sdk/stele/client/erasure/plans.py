@@ -145,7 +145,7 @@ class ErasurePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_
 
     def encode(self) -> bytes:
         """The plan as JSON, for approval or resuming. Omits the search criteria and attachment names."""
-        # Clients of 0.2.0 ignore `selection` and refuse unknown members, as they should with `keep_newer`.
+        # Stored plans have the last block in the member `selection`.
         documents = tuple(
             replace(each, files=(), unmatched=each.unmatched if self.keep_newer else ())
             for each in self.documents

@@ -51,8 +51,7 @@ _ONLY_SCALAR = {
 }  # fmt: skip
 """The OIDs of replicated PostgreSQL types that have no array type of their own in Stele.
 
-Their arrays get the catch-all array type `_other`, the only name that nodes of 0.4.0 can read. Those nodes
-treat the scalar types as the catch-all type `other`.
+Their arrays get the catch-all array type `_other`, which is the name that stored declarations have.
 """
 _ONLY_MIRRORED = _ONLY_SCALAR | {
     "oid": 26, "xml": 142, "money": 790, "inet": 869, "record": 2249, "anyenum": 3500, "other": 0
