@@ -450,6 +450,14 @@ def test_hanging_and_refusing_replicas(cluster):
             assert cluster.books.query("1", cosigned=True).cosigned_by == ("stele/n0", "stele/n2")
 
 
+def test_replicas_get_the_time_limit(cluster):
+    _, second, third = map(answers, cluster.nodes)
+    with patch.object(second, "sign", wraps=second.sign) as sign, patch.object(third, "sign", hang):
+        cluster.books.query("1", cosigned=True, timeout_s=20)
+    *_, question = sign.call_args.args
+    assert question.ask.timeout_s == 20
+
+
 def test_commands(cluster, tmp_path):
     policy, file = cluster.root / "trust.policy", tmp_path / "receipt.json"
     environment = {**cluster.environment, "STELE_POLICY": policy}

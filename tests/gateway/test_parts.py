@@ -149,6 +149,12 @@ def test_split_arrays_use_up_no_identity_numbers(parts):
     assert parts.execute("SELECT min(id), max(id) FROM u").fetchone() == (1, 1_001)
 
 
+def test_an_insert_after_a_full_part_uses_up_no_identity_numbers(parts):
+    parts.execute("CREATE TABLE u (id serial PRIMARY KEY, n int)")
+    parts.execute("INSERT INTO u (n) SELECT n FROM generate_series(1, 1000) n")
+    assert parts.execute("INSERT INTO u (n) VALUES (0) RETURNING id").fetchone() == (1_001,)
+
+
 def test_a_conflict_after_a_part_is_not_safe_to_retry(parts, other):
     parts.execute("CREATE TABLE u (id int)")
     parts.execute("INSERT INTO u SELECT count(*) FROM t")

@@ -155,6 +155,13 @@ def test_keys_begin_with_the_time_and_depend_on_id_content_and_secret():
     assert keys == sorted(set(keys))
 
 
+def test_a_record_has_the_former_key_of_a_receiver_that_knew_only_the_first_time_field():
+    fields = {"id": 1, "ts": TIME}
+    (record,) = json_records(json.dumps(fields).encode(), KeyRules("id", time_fields=("at", "ts")))
+    assert record.key.startswith(TIME)
+    assert record.former_keys == (key_of(fields, KeyRules("id", time_fields=("at",))),)
+
+
 def fill_value(value, depth=0):
     """Make `value` random, and return its stored form."""
     match random.choice("sbidyakn" if depth < 3 else "sbidy"):

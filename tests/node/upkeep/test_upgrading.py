@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from concurrent.futures import Future
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock
@@ -140,6 +141,16 @@ def test_older_nodes_that_join_later_are_excluded_before_the_first_newer_command
     member.upgrading.leadership(True)  # What an earlier leader submitted may be lost.
     assert member.accepts_newer()
     assert len(member.submitted) == 3
+
+
+def test_a_requirement_that_was_not_committed_is_proposed_again() -> None:
+    member, refused = Member(NEW, DOWN), Future[None]()
+    refused.set_exception(TimeoutError())
+    submit = Mock(side_effect=[refused, Future()])
+    leader = Upgrading(member, member, submit)
+    for _ in range(3):
+        leader.admit(WRITE)
+    assert [each.args for each in submit.call_args_list] == [(RequireVersion(OLD),)] * 2
 
 
 def test_a_version_that_the_log_requires_is_spoken_by_all() -> None:
