@@ -95,6 +95,7 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
             return await show(written=body)
         target = address("ledgers", ledger, "query", as_of=as_of.at, as_of_seq=as_of.seq, timeout_s=timeout_s)
         key = _idempotency_key(form_id, asked, body)
+        named = await named_columns(call, api, asked, as_of)  # The sign-in may expire during the statement.
         answered, is_repeat = await api.run_statement(call, target, body, timeout_s, key)
     except (msgspec.DecodeError, RecursionError) as error:
         failed: Any = {"title": "The parameters are not valid JSON values", "detail": str(error), "slug": ""}
@@ -107,7 +108,6 @@ async def run_query(call: Call, api: OwnApi, bodies: Bodies) -> web.Response:
         is_spent = refused.slug in ("idempotency-key-expired", "already-committed")
         return await show(refused=refused, form_id="" if is_spent else form_id)
     took_ms = (perf_counter() - started_s) * 1000
-    named = await named_columns(call, api, asked, as_of)
     if "csv" in form:
         return await query_csv(ledger, answered, named)
     answer = await on_thread(partial(result_table, answered, named))
