@@ -12,6 +12,11 @@ def alive(pid):
     return bool(stat) and stat.rpartition(b")")[2].split()[0] != b"Z"
 
 
+def sleeps(pid):
+    """Whether a process's main thread waits in a system call that a signal interrupts."""
+    return _read(Path(f"/proc/{pid}/stat")).rpartition(b")")[2].split()[:1] == [b"S"]
+
+
 def children_running(module):
     """The ids of this process's children whose command line contains `module`."""
     return [pid for pid in children(os.getpid()) if module.encode() in _read(Path(f"/proc/{pid}/cmdline"))]

@@ -16,6 +16,8 @@ import pytest
 
 from stele.common.files import write_private
 from tests.cli.conftest import Stele, start
+from tests.procfs import sleeps
+from tests.waiting import eventually
 
 pytestmark = pytest.mark.system
 
@@ -46,6 +48,7 @@ def test_a_signal_ends_it_at_once(ledger: str, ending: signal.Signals) -> None:
     assert loading.stdin is not None
     loading.stdin.write(b'{"data":{}}\n' * 200_000)  # More than a pipe holds, so the command is reading.
     loading.stdin.flush()
+    eventually(lambda: sleeps(loading.pid), "the command waits for more input")
     loading.send_signal(ending)
     # The pipe is still open: communicate() would close it.
     code = loading.wait(TIMEOUT_S)

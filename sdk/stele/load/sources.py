@@ -189,7 +189,8 @@ def seekable(source: Source) -> Iterator[Source]:
         yield replace(source, size_bytes=status.st_size)  # Standard input may be a redirected file.
         return
     with tempfile.TemporaryFile() as copy:
-        while piece := source.unpacked.read(_PIECE_SIZE_BYTES):
+        # `read` would wait for a whole piece without handling a signal that came between its system calls.
+        while piece := source.unpacked.read1(_PIECE_SIZE_BYTES):
             if copy.tell() + len(piece) > SPOOLED_SIZE_BYTES_MAX:
                 raise InputError(
                     f"{source.name} is larger than {SPOOLED_SIZE_BYTES_MAX} bytes; give a plain file"
