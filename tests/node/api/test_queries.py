@@ -189,6 +189,8 @@ def test_queries_that_compute_for_long_make_way_for_others(
     node: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(query_workers, "QUERY_LONG_S", 0.5)
+    # Long enough for a slow machine to start four workers, but over before the long queries time out.
+    monkeypatch.setattr(limits, "QUERY_SLOT_TIMEOUT_S", limits.QUERY_TIMEOUT_S - 5)
     with ExitStack() as connections:
         count = limits.QUERIES_MAX + query_workers.QUERIES_LONG_MAX
         for _ in range(count):
