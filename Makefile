@@ -136,7 +136,7 @@ check-typescript: $(TYPESCRIPT)/node_modules/.package-lock.json
 
 # Code for one system is unreachable on another.
 MYPY_FOR = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --no-warn-unreachable
-UNIX_ONLY := ^sdk/stele/(backup/|gateway/|local/|cli/demo_client)
+UNIX_ONLY := ^sdk/stele/(backup/|gateway/|local/|cli/drill/demo_client)
 
 check: $(STAMP)  ## formatting, lint, types and import rules; for TypeScript, it needs Node.js 20
 	@$(MAKE) --no-print-directory --jobs $(WORKERS) --output-sync $(CHECKS)

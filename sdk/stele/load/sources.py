@@ -146,7 +146,7 @@ def _standard_input(refuse_growth: bool) -> AbstractContextManager[BinaryIO]:
         return nullcontext(sys.stdin.buffer)
     if stat.S_ISREG(os.fstat(descriptor).st_mode):
         return open_unchanged(descriptor, "standard input", refuse_growth=refuse_growth)
-    if IS_UNIX:
+    if sys.platform != "win32" and IS_UNIX:
         os.set_blocking(descriptor, True)  # Otherwise a pause of the writer would look like the end.
     return nullcontext(sys.stdin.buffer)
 
