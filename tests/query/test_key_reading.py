@@ -16,11 +16,14 @@ from stele.query.values.key_ranges import integer_ranges
 from stele.rules.keys import derived_key
 from storage import key_survey
 from storage import limits as storage_limits
+from storage.commands import encode_group
 from storage.key_survey import RUNS_MAX, KeySurvey
 from storage.learned import save_learned
 from storage.outcomes import Refused
+from storage.store import Store
 from tests.query import keyed
 from tests.query.stored import declare, erase, run, write
+from tests.releases import V0_7, python, tree_of
 from tests.storage.counted import CountedReads
 from tests.storage.driver import LEDGER, Driver, committed, refused
 
@@ -250,6 +253,29 @@ def test_a_restart_keeps_the_survey_and_adds_the_later_keys(driver):
     fill(driver, [10_000])
     driver.reopen()
     assert driver.store.machine.ledgers[LEDGER].tables["t"].key_survey.after is None
+    assert numbers_of(run(driver, NEWEST)) == [10_000, 1_999, 1_998]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("saves", [False, True])
+def test_the_survey_notices_what_0_7_has_written(driver, saves):
+    declare(driver, "id INT PRIMARY KEY", "n INT")
+    fill(driver, range(2_000))
+    driver.store.machine.ledgers[LEDGER].examined_size = 1  # Gives 0.7.0 something to save.
+    save(driver)
+    entry = encode_group([driver.transact(driver.put("t", "10000", {"id": 10_000}))], driver.now)
+    driver.store.close()
+    program = f"""
+import pathlib, storage.learned, storage.store
+store = storage.store.Store.open(pathlib.Path({str(driver.path)!r}))
+state = store.machine.ledgers[{LEDGER!r}]
+assert state.examined_size == 1
+store.machine.apply(store.machine.applied_index + 1, {entry!r})
+if {saves}: storage.learned.save_learned(store.engine, state)
+store.close()
+"""
+    python(tree_of(V0_7), "-c", program)
+    driver.store = Store.open(driver.path)
     assert numbers_of(run(driver, NEWEST)) == [10_000, 1_999, 1_998]
 
 
