@@ -186,15 +186,14 @@ def test_a_query_ends_when_its_client_leaves(node: ServedNode) -> None:
 
 
 def test_queries_that_compute_for_long_make_way_for_others(
-    node: ServedNode, monkeypatch: pytest.MonkeyPatch
+    node: ServedNode, running: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(query_workers, "QUERY_LONG_S", 0.5)
-    # Long enough for a slow machine to start four workers, but over before the long queries time out.
-    monkeypatch.setattr(limits, "QUERY_SLOT_TIMEOUT_S", limits.QUERY_TIMEOUT_S - 5)
     with ExitStack() as connections:
         count = limits.QUERIES_MAX + query_workers.QUERIES_LONG_MAX
-        for _ in range(count):
+        for earlier in range(count):
             connections.enter_context(begun(node, "SELECT COUNT(*) FROM cars AS a, cars AS b, cars AS c"))
+            eventually(lambda earlier=earlier: len(running) > earlier, "the query's worker has started")
         node.until_handling(count)
         for _ in range(3):
             assert ask(node, "SELECT 1").json["rows"] == [{"_1": 1}]
