@@ -36,6 +36,10 @@ CONSOLE_KEY_SEARCH_S = 1.0
 CONSOLE_PINNED_LEDGERS_MAX = 32
 """Links name the blocks of this many ledgers. The older periods of a series have ended."""
 
+_UNCHECKED = (
+    "The table is too large to check the keys around From and Until. Events whose keys have a time in "
+    "another form than 2026-03-31T17:00:00.000000Z may be missing."
+)
 _BLOCKS = r"^([^ :]+:[0-9]{1,15}( |\Z))*\Z"
 _has_date = re.compile("[0-9]{4}-[0-9]{2}-[0-9]{2}").match
 
@@ -147,8 +151,7 @@ async def newest(
 ) -> Found:
     """Up to `count` events below the key `before`, for a page or a file. Raises Refused, Problem."""
     low, high = search.keys(before)
-    if not before:
-        await _check_bounds(call, api, ledger, table, search.times, seq)
+    is_checked = bool(before) or await _check_bounds(call, api, ledger, table, search.times, seq)
     if search.filter:
         statement = search.statement(table, before, count + 1)
         body = await answered(call, api, *statement, ledger=ledger, as_of_seq=seq)
@@ -166,6 +169,8 @@ async def newest(
         documents = [document for document in listed.documents if document.key >= low]
         found = Found(documents, end if end >= low else "", listed.erased, listed.read_seq, body, (), listed)
     _check_keys(ledger, (each.key for each in found.documents))
+    if not is_checked:
+        found = found._replace(notes=[*found.notes, _UNCHECKED])
     if len(found.documents) > count:
         return found._replace(documents=found.documents[:count], end=found.documents[count - 1].key)
     return found
@@ -184,8 +189,12 @@ def _check_keys(ledger: str, keys: Iterable[str]) -> None:
 
 async def _check_bounds(
     call: Call, api: OwnApi, ledger: str, table: str, times: TimeRange[Span], seq: int | None
-) -> None:
-    """Check the keys of the days around each bound: with an offset, a key can sort outside its range."""
+) -> bool:
+    """Check the keys of the days around each bound: with an offset, a key can sort outside its range.
+
+    Returns False if those days have too many keys.
+    """
+    is_checked = True
     text = (
         f"SELECT VALUE k FROM {quoted(table)} AS r BY k WHERE k >= ? AND k < ? "  # noqa: S608
         "AND k NOT LIKE '____-__-__T__:__:__.______Z%' LIMIT 1"
@@ -198,10 +207,12 @@ async def _check_bounds(
                 call, api, str, text, days, ledger=ledger, as_of_seq=seq, timeout_s=CONSOLE_KEY_SEARCH_S
             )
         except Refused as refused:
-            if refused.slug != "query-too-large":  # In a large table, the listed keys are still checked.
+            if refused.slug != "query-too-large":
                 raise
+            is_checked = False
         else:
             _check_keys(ledger, answer.rows)
+    return is_checked
 
 
 async def preceding(call: Call, api: OwnApi, ledger: str, table: str, key: str, count: int) -> Documents:

@@ -9,6 +9,7 @@ from http.client import IncompleteRead
 import pytest
 
 from node.api.edge.answers import begin_stream
+from node.service.statement_reads import StatementReads
 from stele.format.event_keys import time_prefix
 from tests.node.console.test_events import LINKS, events, fill, write
 from tests.node.console.test_questions import get
@@ -115,6 +116,18 @@ def test_a_time_of_another_form_is_refused_by_page_and_file(node, table, key):
             get(node, f"{path}/csv", status=400, **query, **bounds)
         assert events(node, path=path, until="2026-02-01", **query) == [other]
     assert key in get(node, f"{LEDGER}/tables/{table}")
+
+
+def test_page_and_file_say_if_the_keys_around_a_bound_were_not_checked(node, monkeypatch):
+    fill(node, "shop-2026", "huge", {"2026-03-31T01:00:00.000000Z-a": {"n": 1}})
+    for path, query in searches("huge"):
+        assert "may be missing" not in get(node, path, **query, **DAY)
+    monkeypatch.setattr("node.console.event_search.CONSOLE_KEY_SEARCH_S", 0.001)
+    monkeypatch.setattr(StatementReads, "page", lambda *_: asyncio.Future())
+    for path, query in searches("huge"):
+        assert "may be missing" in get(node, path, **query, **DAY)
+        saved = rows(get(node, f"{path}/csv", **query, **DAY))
+        assert any("may be missing" in row["_note"] for row in saved)
 
 
 def test_the_activity_keeps_its_filters_and_explains_few_results(node):
