@@ -19,6 +19,7 @@ import msgspec
 
 from stele.format.signed_write import ApprovalRule, Signature, Signed
 from stele.rules.declaration import Declaration
+from stele.rules.sql import Sql
 from stele.wire.ledgers import MoveStep
 
 
@@ -117,6 +118,12 @@ class CreateDeclaredTable(CreateTable, array_like=True, frozen=True, tag="create
     write_once: bool = False
 
 
+class CreateSqlTable(CreateDeclaredTable, array_like=True, frozen=True, tag="create-sql-table"):
+    """Create a table with properties of PostgreSQL's dialect."""
+
+    sql: Sql | None = None
+
+
 class CreateSystemTable(CreateTable, array_like=True, frozen=True, tag="create-system-table"):
     """Create one of the system tables that `stele.rules.system` defines."""
 
@@ -140,6 +147,13 @@ class DeclareTable(msgspec.Struct, array_like=True, frozen=True, tag="declare-ta
     write_once: bool
     replaced: Declaration | None
     checked_seq: int | None
+
+
+class AlterTable(DeclareTable, array_like=True, frozen=True, tag="alter-table"):
+    """Replace a table's declaration and its `sql`, provided that the current one equals `replaced_sql`."""
+
+    sql: Sql | None = None
+    replaced_sql: Sql | None = None
 
 
 class DropTable(msgspec.Struct, array_like=True, frozen=True, tag="drop-table"):
@@ -612,8 +626,10 @@ Command = (
     | DropLedger
     | CreateTable
     | CreateDeclaredTable
+    | CreateSqlTable
     | CreateSystemTable
     | DeclareTable
+    | AlterTable
     | DropTable
     | UndropTable
     | UndropWithIndexes

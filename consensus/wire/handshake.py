@@ -18,7 +18,7 @@ from consensus.membership import INCARNATION_SIZE_BYTES, Location
 from consensus.raft.messages import Count, NodeId
 
 PROTOCOL_VERSION_MIN = 14
-PROTOCOL_VERSION_MAX = 14
+PROTOCOL_VERSION_MAX = 15
 """The versions of the protocol that this code speaks. What version N adds is sent only on links that agreed
 on N or above, so a cluster can be upgraded one member at a time; the lowest version is dropped a release
 later. `storage/versions/command_versions.py` lists the versions."""

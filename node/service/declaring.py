@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from node.access.roles import require
 from node.problems import Problem
@@ -24,8 +24,9 @@ from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.query.errors import QueryError
 from stele.rules.declaration import Declaration
+from stele.rules.sql import Sql
 from stele.rules.table import TableEntry
-from storage.commands import DeclareTable
+from storage.commands import AlterTable, DeclareTable
 from storage.errors import LedgerImporting, TableDropped, TableUnknown
 from storage.outcomes import Committed, Outcome, Refused
 from storage.view import TableInfo, View
@@ -59,6 +60,7 @@ class Declaring:
         alter: Alter,
         write_once: bool | None,
         tested: Declaration | None = None,
+        sql: Sql | None = None,
     ) -> int:
         """Change a table's declaration; return the number of a block as of which it applies.
 
@@ -77,17 +79,20 @@ class Declaring:
             except QueryError as error:
                 raise Problem("query-invalid", str(error)) from error
             is_write_once = info.entry.write_once_seq is not None if write_once is None else write_once
-            if (wanted, is_write_once) == (info.declaration, info.entry.write_once_seq is not None):
+            after = replace(info.entry, declaration=wanted, sql=info.entry.sql if sql is None else sql.stored)
+            if after == info.entry and is_write_once == (info.entry.write_once_seq is not None):
                 return view.seq
-            check_targets(view, sender.principal, info.declaration, replace(info.entry, declaration=wanted))
+            check_targets(view, sender.principal, info.declaration, after)
             origin = self.writer.origin(tx, at_us, sender.principal.name, ledger_id)
             command = DeclareTable(
                 ledger, table, *origin, info.id, wanted, is_write_once, info.declaration, None
             )
+            if after.sql != info.entry.sql:
+                command = AlterTable(**asdict(command), sql=after.sql, replaced_sql=info.entry.sql)
             if _without_defaults(tested or wanted) == _without_defaults(info.declaration):
                 outcome = await self.writer.committer.submit(command)
             else:
-                entry = replace(info.entry, declaration=tested or wanted)
+                entry = replace(after, declaration=tested or wanted)
                 with _explained(sender, ledger, table):
                     outcome = await self._check_and_commit(sender, command, entry, deadline_s)
             if not (isinstance(outcome, Refused) and outcome.reason == "condition-failed"):

@@ -126,7 +126,7 @@ class SchemaChanges:
             step = step.protecting()
         try:
             return await self.declaring.declare(
-                sender, ledger, ledger_id, table, step.applied, step.write_once, step.tested
+                sender, ledger, ledger_id, table, step.applied, step.write_once, step.tested, step.sql
             )
         except Problem as problem:
             found = step.refusal(problem.members.get("rule", ""), problem.members.get("field", ""))
@@ -236,6 +236,8 @@ def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
     match change:
         case AlterTable():
             raise Problem("query-invalid", "ALTER TABLE cannot be part of a transaction: send it alone")
+        case CreateTable(table=table, sql=sql) if sql is not None:
+            return commands.CreateSqlTable(ledger, table, *origin, change.declaration, change.write_once, sql)
         case CreateTable(table=table):
             return creation(ledger, table, origin, change.declaration, write_once=change.write_once)
         case DropTable(table=table):

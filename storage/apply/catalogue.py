@@ -32,11 +32,13 @@ from storage.apply.signature_checks import changed_rules, misnamed, rules_replac
 from storage.apply.transition import Transition
 from storage.capacity import hold_refusal, table_refusal
 from storage.commands import (
+    AlterTable,
     BuildIndex,
     ConcealHold,
     CreateDeclaredTable,
     CreateIndex,
     CreateProvableIndex,
+    CreateSqlTable,
     CreateSystemTable,
     CreateTable,
     DeclareTable,
@@ -232,12 +234,14 @@ def _declared(
     state: LedgerState, entry: TableEntry, command: CreateDeclaredTable | DeclareTable
 ) -> TableEntry:
     since_seq = (entry.write_once_seq or state.size) if command.write_once else None
-    return replace(entry, declaration=command.declaration, write_once_seq=since_seq)
+    sql = command.sql if isinstance(command, CreateSqlTable | AlterTable) else entry.sql
+    return replace(entry, declaration=command.declaration, write_once_seq=since_seq, sql=sql)
 
 
 def _outdated(table: TableState, command: DeclareTable) -> Refused | None:
     is_written = command.checked_seq is not None and table.last_seq > command.checked_seq
-    if is_written or table.entry.declaration != command.replaced:
+    is_altered = isinstance(command, AlterTable) and table.entry.sql != command.replaced_sql
+    if is_written or is_altered or table.entry.declaration != command.replaced:
         return Refused("condition-failed", f"table {table.name!r} has changed meanwhile: try again")
     return None
 

@@ -9,7 +9,7 @@ proposes RequireVersion, so that an older node that joins later stops there (nod
 
 from __future__ import annotations
 
-from storage.commands import Command
+from storage.commands import AlterTable, Command, CreateSqlTable
 
 FIRST_VERSION = 3
 """Ledgers, tables, transactions, bulk loads, erasures, seals and the correction of time.
@@ -63,13 +63,16 @@ An erased document's key stays taken if foreign keys refer to its table. A ledge
 last write. A source's position does not keep a transaction's context.
 """
 
-LATEST_VERSION = COUNTERS_VERSION
+STEPS_VERSION = 15
+"""Transactions of definitions and writes, and the member `sql` of a table's entry."""
+
+LATEST_VERSION = STEPS_VERSION
 """The version whose commands and fields this code knows."""
 
 COMMON_VERSION = COUNTERS_VERSION
 """The version that every member speaks: consensus/wire/handshake.py refuses lower ones."""
 
-COMMAND_VERSIONS: dict[type[Command], int] = {}
+COMMAND_VERSIONS: dict[type[Command], int] = {CreateSqlTable: STEPS_VERSION, AlterTable: STEPS_VERSION}
 """The version that introduced each command that is newer than COMMON_VERSION."""
 
 

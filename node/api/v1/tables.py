@@ -274,4 +274,5 @@ def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> w
         declaration=info.declaration,
         definitions=None if info.declaration is None else definitions_of(info.declaration),
         write_once_seq=info.entry.write_once_seq,
+        sql=info.entry.sql,
     )

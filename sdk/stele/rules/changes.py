@@ -30,7 +30,8 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
         raise RuleBroken("malformed", f"its entry has the name {entry.name!r}")
     number = entry.number(seq, prev_seq)
     if entry.is_creation:
-        bare = replace(entry, holds=(), declaration=None, write_once_seq=None, system=False, counters=False)
+        bare = replace(entry, holds=(), system=False, counters=False)
+        bare = replace(bare, declaration=None, write_once_seq=None, sql=None)
         if bare != TableEntry(name, "active") or entry.has_own_holds:
             raise RuleBroken("malformed", "a new table must have no indexes, retention, holds or rules")
         _check_write_once(bare, entry, seq)
@@ -107,10 +108,14 @@ def differences(old: TableEntry, new: TableEntry) -> list[str]:
         *["state"] * (new.state != old.state),
         *["retention"] * (new.retention != old.retention),
         *["approval rules"] * (new.approvals != old.approvals),
-        *["declaration"] * ((new.declaration, new.write_once_seq) != (old.declaration, old.write_once_seq)),
+        *["declaration"] * (_declared(new) != _declared(old)),
         *sorted(f"hold {each.id}" for each in {*old.holds} ^ {*new.holds}),
         *sorted(f"index {each.name}" for each in {*old.live_indexes} ^ {*new.indexes}),
     ]
+
+
+def _declared(entry: TableEntry) -> object:
+    return entry.declaration, entry.write_once_seq, entry.sql
 
 
 def released_holds(old: TableEntry, new: TableEntry) -> list[Hold]:

@@ -11,6 +11,7 @@ from stele.format.hold import Hold
 from stele.format.signed_write import ApprovalRule, Approvals, Signature
 from stele.rules.declaration import Declaration
 from stele.rules.holds import is_concealed
+from stele.rules.sql import Sql
 
 
 class Retention(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -71,6 +72,8 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=Tru
     `system` is then true in memory, but `encode` omits it, because older verifiers refuse unknown system
     tables. They treat the table as a user's table instead. Older nodes refuse the entry.
     """
+    sql: Sql | None = None
+    """What PostgreSQL's dialect adds to the declaration. Older verifiers skip it; older nodes refuse it."""
 
     def __post_init__(self) -> None:
         if self.counters:

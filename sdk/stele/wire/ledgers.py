@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from stele.query.plan.observed import Observed
 from stele.rules.declaration import Declaration
+from stele.rules.sql import Sql
 from stele.wire.journal import Departure
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
@@ -145,7 +146,7 @@ class TableInfo(Response, frozen=True):
 
     `definitions` are the fields and checks of its `declaration` as in CREATE TABLE. After block
     `write_once_seq`, no key has got a second revision. In the response to a change of the table, `warnings`
-    name the rules that the change has removed.
+    name the rules that the change has removed. `sql` has what PostgreSQL's dialect adds to the declaration.
     """
 
     name: str
@@ -158,6 +159,7 @@ class TableInfo(Response, frozen=True):
     definitions: Omitted[list[str] | None] = None
     write_once_seq: Omitted[Count | None] = None
     warnings: Omitted[list[str] | None] = None
+    sql: Omitted[Sql | None] = None
 
 
 class TableList(Response, frozen=True):

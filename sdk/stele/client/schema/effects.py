@@ -45,7 +45,11 @@ def table_called(tables: Tables, name: str) -> TableInfo | None:
 def entry_of(table: TableInfo) -> TableEntry:
     """The part of a table's catalogue entry that the API shows, without the indexes."""
     return TableEntry(
-        table.name, table.state, declaration=table.declaration, write_once_seq=table.write_once_seq
+        table.name,
+        table.state,
+        declaration=table.declaration,
+        write_once_seq=table.write_once_seq,
+        sql=table.sql,
     )
 
 

@@ -14,6 +14,7 @@ from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropT
 from stele.rules.conditions import terms_of
 from stele.rules.declaration import Check, Condition, Declaration, Field, field_named, quoted
 from stele.rules.keys import RULE as KEY_RULE
+from stele.rules.sql import Sql
 
 ABSENT = "$absent"
 """The name of ALTER TABLE's temporary check that no existing document has a value for a new column."""
@@ -98,6 +99,10 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
 
     This last step then only records which unique indexes belong to UNIQUE constraints.
     """
+    sql: Sql | None = None
+    """The table's new properties, which may be empty. None keeps the present ones."""
+    replaced_sql: Sql | None = None
+    """With `sql`, the member `sql` of the entry for which the step was planned."""
 
     def applied(self, current: Declaration | None) -> Declaration | None:
         """Return the new declaration. Raises QueryInvalid if the table changed after planning."""

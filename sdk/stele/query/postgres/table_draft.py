@@ -89,6 +89,7 @@ class TableDraft:
     def __init__(self, table: Table, tables: Tables) -> None:
         self.table = table
         self.declared = table.declaration or Declaration()
+        self.sql = table.sql
         self.write_once: bool | None = None
         self._tables = tables
         self._relations = relations_of(tables) | {table.name}
@@ -344,20 +345,24 @@ class TableDraft:
     def creation(self, is_optional: bool) -> list[Step]:
         self.declared = _noted(self.declared, "unique", self._unique)
         self._check(self.declared)
-        table = CreateTable(self.table.name, {}, is_optional, self.declared, bool(self.write_once))
+        table = CreateTable(
+            self.table.name, {}, is_optional, self.declared, bool(self.write_once), self.sql.stored
+        )
         return [table, *self._created]
 
     def alteration(self) -> list[Step]:
         name, before = self.table.name, self.table.declaration
         added = [each for each in self.declared.fields if each.name not in self._former_columns()]
         steps: list[Step] = []
-        if self.declared != (before or Declaration()) or self.write_once is not None:
+        sql = None if self.sql == self.table.sql else self.sql
+        if self.declared != (before or Declaration()) or self.write_once is not None or sql is not None:
             unnoted = self._note_dropped()
             tested = _tested(self.declared, added, unnoted)
             self._check(self.declared)
             self._check(tested, is_stored=False)
             after = None if self.declared == Declaration() else self.declared
-            steps.append(Redeclare(name, before, after, after and tested, self.write_once))
+            step = Redeclare(name, before, after, after and tested, self.write_once)
+            steps.append(replace(step, sql=sql, replaced_sql=self.table.entry.sql))
         steps += [DropIndex(name, each) for each in dict.fromkeys(self._dropped)]
         # Duplicates would fail the statement after its other steps.
         new = {quoted(each.name) for each in added}
@@ -397,7 +402,7 @@ class TableDraft:
         try:
             rules_of(declaration)
             if is_stored:
-                entry = replace(self.table.entry, declaration=declaration)
+                entry = replace(self.table.entry, declaration=declaration, sql=self.sql.stored)
                 References(entries, is_whole=False).check_entry(entry)
         except RuleBroken as error:
             raise Invalid(NOT_SUPPORTED, str(error)) from None

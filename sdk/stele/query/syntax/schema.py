@@ -11,6 +11,7 @@ from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
 from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration
+from stele.rules.sql import NO_SQL, Sql
 from stele.rules.table import TableEntry
 
 
@@ -88,6 +89,10 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
         return self.entry.declaration
 
     @property
+    def sql(self) -> Sql:
+        return self.entry.sql or NO_SQL
+
+    @property
     def is_dropped(self) -> bool:
         return self.entry.state == "dropped"
 
@@ -112,6 +117,7 @@ class CreateTable(msgspec.Struct, frozen=True, tag=True):
     """IF NOT EXISTS"""
     declaration: Declaration | None = None
     write_once: bool = False
+    sql: Sql | None = None
 
 
 class AlterTable(msgspec.Struct, frozen=True, tag=True):

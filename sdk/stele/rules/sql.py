@@ -1,0 +1,77 @@
+"""The properties that PostgreSQL's dialect gives a table, beyond its declaration.
+
+They are the member `sql` of the table's entry, because verifiers before 0.9.0 refuse new members of a
+declaration, but skip those of an entry. Every name here is a stored name, except a `label`.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal
+
+import msgspec
+from msgspec.structs import replace
+
+Action = Literal["no action", "restrict", "cascade", "set null", "set default"]
+
+
+class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The properties of a declared field. With a `label`, the dialect knows the field by that name alone."""
+
+    name: str
+    label: str = ""
+    comment: str = ""
+
+
+class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The properties of an index."""
+
+    name: str
+    label: str = ""
+    comment: str = ""
+
+
+class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Columns that must hold the primary key of a row in `table`, unless one is null.
+
+    Unlike a `Reference` of a declaration, it allows deletes in that table.
+    """
+
+    name: str
+    columns: tuple[str, ...]
+    table: str
+    on_delete: Action = "no action"
+    on_update: Action = "no action"
+
+
+class Sql(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
+    """A table's properties. Only columns and indexes that have a property are listed."""
+
+    label: str = ""
+    comment: str = ""
+    columns: tuple[SqlColumn, ...] = ()
+    indexes: tuple[SqlIndex, ...] = ()
+    foreign_keys: tuple[ForeignKey, ...] = ()
+
+    @property
+    def stored(self) -> Sql | None:
+        """The value for `TableEntry.sql`, which is None without any property."""
+        return None if self == NO_SQL else self
+
+    def column(self, name: str) -> SqlColumn:
+        return next((each for each in self.columns if each.name == name), None) or SqlColumn(name)
+
+    def index(self, name: str) -> SqlIndex:
+        return next((each for each in self.indexes if each.name == name), None) or SqlIndex(name)
+
+    def with_column(self, name: str, **members: Any) -> Sql:
+        """Copy the properties, changing some of one column."""
+        found = {each.name: each for each in self.columns} | {name: replace(self.column(name), **members)}
+        return replace(self, columns=tuple([each for each in found.values() if each != SqlColumn(each.name)]))
+
+    def with_index(self, name: str, **members: Any) -> Sql:
+        """Copy the properties, changing some of one index."""
+        found = {each.name: each for each in self.indexes} | {name: replace(self.index(name), **members)}
+        return replace(self, indexes=tuple([each for each in found.values() if each != SqlIndex(each.name)]))
+
+
+NO_SQL = Sql()
