@@ -18,7 +18,7 @@ from tests.releases import DATA
 from tests.releases.programs.structs import COMMANDS
 from tests.storage.driver import Driver
 
-ADDED: dict[str, int] = {}
+ADDED = {"CatalogueEntry.sql": 15}
 """The version of each field that a command, or a part of one, has got after COMMON_VERSION."""
 RELEASED = sorted(int(each.stem.split("-")[1]) for each in DATA.glob("protocol-*"))
 

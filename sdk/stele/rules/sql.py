@@ -14,7 +14,7 @@ from msgspec.structs import replace
 Action = Literal["no action", "restrict", "cascade", "set null", "set default"]
 
 
-class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True):
+class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The properties of a declared field. With a `label`, the dialect knows the field by that name alone."""
 
     name: str
@@ -22,7 +22,7 @@ class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True):
     comment: str = ""
 
 
-class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True):
+class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The properties of an index."""
 
     name: str
@@ -30,7 +30,7 @@ class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True):
     comment: str = ""
 
 
-class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True):
+class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """Columns that must hold the primary key of a row in `table`, unless one is null.
 
     Unlike a `Reference` of a declaration, it allows deletes in that table.
@@ -43,7 +43,7 @@ class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True):
     on_update: Action = "no action"
 
 
-class Sql(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=True):
+class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, cache_hash=True):
     """A table's properties. Only columns and indexes that have a property are listed."""
 
     label: str = ""
