@@ -73,11 +73,11 @@ from node.qldb.sessions import DriverSessions
 from node.qldb.statements import DriverStatements
 from node.qldb.strand import Strands
 from node.service.cosigned_answers import CosignedAnswers
-from node.service.declaring import Declaring
 from node.service.proofs import Proofs
 from node.service.query_limits import QueryLimits
 from node.service.query_workers import QueryWorkers
 from node.service.range_proofs import RangeProofs
+from node.service.schema.declaring import Declaring
 from node.service.statements import Statements
 from node.service.uploads import Uploads
 from node.service.views import Views

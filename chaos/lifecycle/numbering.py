@@ -8,7 +8,7 @@ from importlib.util import find_spec
 from chaos.lifecycle.world import LEDGER, World
 from chaos.model.exchange import Answer, Wrong
 
-_HAS_COUNTERS = find_spec("node.service.counters") is not None
+_HAS_COUNTERS = any(map(find_spec, ("node.service.schema", "node.service.counters")))
 """The test also runs with earlier releases."""
 _HAS_SAVEPOINTS = find_spec("node.ledger.savepoints") is not None
 _INSERT = "INSERT INTO tickets VALUES (DEFAULT), (DEFAULT) RETURNING id"

@@ -21,7 +21,7 @@ from node.qldb.strand import Strands
 from node.query.ion_codec import IonCodec, row_of
 from node.query.messages import Answer, StatementRequest, Write
 from node.query.qldb_blocks import MakeInformation, Written, parameter
-from node.service.schema_changes import changed_table, check_name, command_of
+from node.service.schema.changes import changed_table, check_name, command_of
 from node.service.sender import Sender
 from node.service.statements import Statements
 from node.service.views import Views

@@ -45,13 +45,13 @@ from node.query.pages import (
     history_after,
 )
 from node.query.revisions import MEMBERS
-from node.service.counters import Counters
 from node.service.document_history import page_of_versions
 from node.service.journal_changes import Extent, JournalChanges
 from node.service.mirror_reads import MirrorReads
 from node.service.query_workers import ReadPage
 from node.service.revision_texts import RevisionTexts
 from node.service.scan_choice import prefers_scan
+from node.service.schema.counters import Counters
 from node.service.sender import Sender
 from node.service.statement_columns import columns_page
 from node.service.statement_tables import hold_tables

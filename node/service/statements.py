@@ -22,13 +22,13 @@ from node.ledger.dropped_columns import repeated, stale_values
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
 from node.query.messages import Answer, StatementRequest, Write
-from node.service.counters import Counters
-from node.service.declaring import Declaring
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import AllTables, QueryWorkers, TakeRows
 from node.service.referencing import check_actions
-from node.service.schema_changes import SchemaChanges, row_of, show_block
-from node.service.schema_claims import SchemaClaims
+from node.service.schema.changes import SchemaChanges, row_of, show_block
+from node.service.schema.claims import SchemaClaims
+from node.service.schema.counters import Counters
+from node.service.schema.declaring import Declaring
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads, content_of
 from node.service.statement_tables import hold_tables, named_schemas

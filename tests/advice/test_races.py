@@ -15,7 +15,7 @@ from node import app
 from node.ledger.committer import Committer, CommitUnknown, Overloaded
 from node.ledger.turns import LONG_TURN_S_MAX
 from node.problems import Problem
-from node.service.declaring import Declaring
+from node.service.schema.declaring import Declaring
 from node.service.uploads import Uploads
 from node.service.writer import Writer
 from stele.client import BlockingClient, BlockingLedger, Client, ConditionFailed, SteleError

@@ -10,7 +10,7 @@ from itertools import count
 import psycopg
 import pytest
 
-from node.service.counters import Counters
+from node.service.schema.counters import Counters
 from stele.client import Client, Put, SteleError
 from stele.client.queries.postgres import Statement
 from stele.rules.system import COUNTERS_TABLE

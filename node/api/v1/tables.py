@@ -21,8 +21,8 @@ from node.api.edge.sender import HttpSender, origin_of
 from node.api.v1 import schemas
 from node.api.v1.indexes import BUILD_PROBLEMS, check_settings, create_index, described_indexes
 from node.problems import Problem
-from node.service.declaring import CHECK_TIMEOUT_S, Alter, Declaring, with_fitting_defaults
 from node.service.referencing import resolved
+from node.service.schema.declaring import CHECK_TIMEOUT_S, Alter, Declaring, with_fitting_defaults
 from node.service.statement_reads import tables_of
 from node.service.views import Views
 from node.service.writer import Writer, creation

@@ -5,7 +5,8 @@ import threading
 
 import pytest
 
-from node.service import constraint_validation, declaring
+from node.service import constraint_validation
+from node.service.schema import declaring
 from stele.client import BlockingClient, ConstraintViolation
 from storage import limits
 from storage.view import View

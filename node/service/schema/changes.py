@@ -11,9 +11,9 @@ from msgspec.json import encode
 from node import limits
 from node.access.roles import require
 from node.problems import Problem
-from node.service.counters import Counters
-from node.service.declaring import Declaring, with_fitting_defaults
 from node.service.index_builds import IndexBuild
+from node.service.schema.counters import Counters
+from node.service.schema.declaring import Declaring, with_fitting_defaults
 from node.service.schema_checks import PartlyDefined, check_steps
 from node.service.sender import Sender
 from node.service.views import Views
