@@ -39,7 +39,6 @@ from chaos.trials.approvals import Approvals
 from chaos.trials.balances import Balances
 from chaos.trials.consumers import Consumers
 from chaos.trials.files import Files
-from chaos.trials.fills import Fills
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
@@ -47,6 +46,7 @@ from chaos.trials.invoices import Invoices
 from chaos.trials.keeping import CONTROL, Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
+from chaos.trials.migrations import Migrations
 from chaos.trials.moves import Moves
 from chaos.trials.nested import Nested
 from chaos.trials.periods import Periods
@@ -69,7 +69,6 @@ TRIALS: tuple[type[Trial], ...] = (
     Balances,
     Consumers,
     Files,
-    Fills,
     Heavy,
     Imports,
     Indexes,
@@ -77,6 +76,7 @@ TRIALS: tuple[type[Trial], ...] = (
     Keeping,
     Lives,
     Loads,
+    Migrations,
     Moves,
     Nested,
     Periods,

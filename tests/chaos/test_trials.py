@@ -18,7 +18,6 @@ from chaos.trials.approvals import Approvals
 from chaos.trials.balances import Balances
 from chaos.trials.consumers import Consumers
 from chaos.trials.files import Files
-from chaos.trials.fills import Fills
 from chaos.trials.heavy import Heavy
 from chaos.trials.imports import Imports
 from chaos.trials.indexes import Indexes
@@ -26,6 +25,7 @@ from chaos.trials.invoices import Invoices
 from chaos.trials.keeping import Keeping
 from chaos.trials.lives import Lives
 from chaos.trials.loads import Loads
+from chaos.trials.migrations import Migrations
 from chaos.trials.moves import Moves
 from chaos.trials.nested import Nested
 from chaos.trials.periods import Periods
@@ -45,7 +45,6 @@ TRIALS: dict[type[Trial], str] = {
     Balances: "write_once_forgotten",
     Consumers: "stream_goes_on_too_late",
     Files: "chunks_forgotten",
-    Fills: "scan_lacks_last_document",
     Heavy: "",
     Imports: "import_forgets_a_document",
     Indexes: "index_lacks_documents",
@@ -53,6 +52,7 @@ TRIALS: dict[type[Trial], str] = {
     Keeping: "hold_forgotten",
     Lives: "",
     Loads: "",
+    Migrations: "",
     Moves: "moved_ledger_takes_writes",
     Nested: "rollback_keeps_writes",
     Periods: "quota_forgotten",
