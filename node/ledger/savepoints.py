@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Hashable
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from node import limits
+
+if TYPE_CHECKING:
+    from node.ledger.buffered_writes import Mark
 
 OF_STATEMENT = limits.SAVEPOINTS_MAX
 """The number of the savepoint that makes a statement atomic. Clients' savepoints have lower numbers."""
@@ -22,7 +26,7 @@ class Totals(NamedTuple):
 
     tables: int
     statements: int
-    operations: int
+    writes: Mark
     size_bytes: int
     replaced: tuple[str, str, bytes] | None
 
@@ -33,7 +37,7 @@ class Savepoint:
 
     number: int
     totals: Totals
-    earlier: dict[tuple[str, str], Earlier] = field(default_factory=dict)
+    earlier: dict[tuple[Hashable, str], Earlier] = field(default_factory=dict)
     size_bytes: int = 0
 
 
@@ -56,9 +60,9 @@ class Savepoints:
         self.release(number)
         self._stack.append(Savepoint(number, totals))
 
-    def note(self, table: str, key: str, earlier: Earlier) -> None:
-        """Record the state of a document before a write."""
-        self._keep((table, key), earlier)
+    def note(self, place: Hashable, key: str, earlier: Earlier) -> None:
+        """Record the state of a document before a write. `place` identifies its table and step."""
+        self._keep((place, key), earlier)
         self._trim()
 
     def release(self, number: int) -> None:
@@ -84,7 +88,7 @@ class Savepoints:
             for document, earlier in savepoint.earlier.items():
                 self._keep(document, earlier)
 
-    def _keep(self, document: tuple[str, str], earlier: Earlier) -> None:
+    def _keep(self, document: tuple[Hashable, str], earlier: Earlier) -> None:
         if not self._stack or document in (newest := self._stack[-1]).earlier:
             return
         size_bytes = _ENTRY_SIZE_BYTES + len(document[1]) + len(earlier or b"")

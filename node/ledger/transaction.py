@@ -6,16 +6,19 @@ set as conditions, which makes transactions serializable.
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from operator import attrgetter, gt, itemgetter, lt
+from functools import partial
+from itertools import islice
+from operator import attrgetter
 from types import MappingProxyType
 from typing import Literal, NamedTuple
 
 from node import limits
+from node.ledger.buffered_writes import BufferedWrites
 from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
 from node.ledger.dropped_columns import without_fields
+from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, SurveyedValues
 from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.savepoints import OF_STATEMENT, Savepoints, Totals
 from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
@@ -25,8 +28,6 @@ from stele.format.index_keys import end_of
 from stele.query.values.key_ranges import KeyRange
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
-from stele.rules.errors import RuleBroken
-from stele.rules.index_layout import Document as Members
 from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
 from stele.rules.redeclaration import dropped_columns
@@ -34,7 +35,6 @@ from stele.rules.table import IndexDefinition
 from stele.rules.writes import check_revision
 from storage.commands import Operation, SignedOperation, Transact
 from storage.errors import TableDropped, TableUnknown
-from storage.index.definition import surveyed
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
 from storage.key_survey import KeySurvey
@@ -118,8 +118,8 @@ class Transaction:
         """The value of now() in PostgreSQL's dialect: the time of the transaction's first such statement."""
         self._view = view
         self._reads = ReadSet()
-        self._writes: dict[str, dict[str, bytes | None]] = {}
-        """The buffered writes, by table and key. None deletes a document of the snapshot."""
+        self.savepoints = Savepoints()
+        self._writes = BufferedWrites(self.savepoints)
         self._table_ids: dict[str, str] = {}
         """Table ids by name, for the tables that the transaction writes; "" for a table that it creates."""
         self._declarations: dict[str, Declaration | None] = {}
@@ -131,14 +131,8 @@ class Transaction:
         """
         self._created: set[str] = set()
         self._statements: list[tuple[str, bytes]] = []
-        self._were_erased: dict[str, tuple[tuple[int, int], dict[str, bool]]] = {}
-        """By table, a cache of which written keys are erased in the snapshot.
-
-        Each entry is valid for one pair of `read_seq` and count of erased documents.
-        """
-        self._operations = 0
         self._size_bytes = 0
-        self.savepoints = Savepoints()
+        """The memory that is kept for the transaction, apart from its reads and writes."""
 
     @property
     def read_seq(self) -> int:
@@ -156,17 +150,18 @@ class Transaction:
     @property
     def only_reads(self) -> bool:
         """Whether it has no writes, and so needs no commit."""
-        return self._operations == 0
+        return self._writes.operations == 0
 
     @property
     def written(self) -> set[tuple[str, str]]:
         """Table and key of each document that it writes."""
-        return {(table, key) for table, written in self._writes.items() for key in written}
+        return {(each.table, key) for each in self._writes for key in each.payloads}
 
     @property
     def size_bytes(self) -> int:
         """Approximate memory use."""
-        return self._size_bytes + self._reads.size_bytes + self.savepoints.size_bytes
+        writes_size_bytes = self._writes.size_bytes + sum(each.overlays_size_bytes for each in self._writes)
+        return self._size_bytes + writes_size_bytes + self._reads.size_bytes + self.savepoints.size_bytes
 
     @property
     def tables_read(self) -> Collection[str]:
@@ -186,7 +181,7 @@ class Transaction:
 
     def get(self, table: str, key: str) -> Document | None:
         """A document; None if it does not exist, is deleted, or its content is erased."""
-        written = self._writes.get(table, {})
+        written = self._writes.payloads(table)
         if key in written:
             payload = written[key]
             return None if payload is None else Document(key, payload, None)
@@ -198,17 +193,11 @@ class Transaction:
 
         The count is not added to the read set.
         """
-        count, written = self._view.erased(table), self._writes.get(table)
-        if not (count and written):
+        count = self._view.erased(table)
+        if not (count and table in self._writes):
             return count
-        stamp, known = self._were_erased.get(table, (None, {}))
-        if stamp != (self.read_seq, count) or not known.keys() <= written.keys():
-            known = {}
-            self._were_erased[table] = (self.read_seq, count), known
-        for key in written.keys() - known.keys():
-            found = self._view.get(table, key)
-            known[key] = found is not None and found.op == "put" and found.erased_by is not None
-        return count - sum(known.values())
+        make = partial(Matching, test=partial(self._is_erased, table))
+        return count - self._writes.of(table).overlay("erased", (self.read_seq, count), make).count()
 
     def scan(
         self,
@@ -227,18 +216,12 @@ class Transaction:
         """
         is_new = table in self._created
         page = Page([], None) if is_new else self._view.scan(table, prefix, after, limit, size_bytes_max)
-        written = self._writes.get(table, {})
+        written = self._writes.payloads(table)
         documents = [
             Document(each.key, each.payload, each) for each in page.revisions if each.key not in written
         ]
-        documents += [
-            Document(key, payload, None)
-            for key, payload in written.items()
-            if payload is not None
-            and key.startswith(prefix)
-            and key > after
-            and (page.after is None or key <= page.after)
-        ]
+        own = self._by_key(table).between(*_key_range(prefix, after, page.after))
+        documents += [Document(key, payload, None) for _, key, payload in islice(own, limit + 1)]
         documents.sort(key=_key_of)
         count, end = _fitting(documents, limit, size_bytes_max), page.after
         if count < len(documents):
@@ -265,30 +248,27 @@ class Transaction:
         """Read a page of a range of keys, as `View.between`, with the transaction's own writes."""
         found, end, skipped = self._view.between(table, wanted, after, limit, size_bytes_max)
         self.remember_between(table, wanted.low, wanted.high if wanted.descending or end is None else end)
-        written, precedes = self._writes.get(table, {}), gt if wanted.descending else lt
+        low, high = wanted.low.encode(), _behind(wanted.high)
+        if wanted.descending:
+            low, high = max(low, (end or "").encode()), _lower(high, after.encode())
+        else:
+            low, high = max(low, _behind(after)), _lower(high, _behind(end or ""))
+        written = self._writes.payloads(table)
         found = [each for each in found if each[0] not in written]
-        found += [
-            (key, payload)
-            for key, payload in written.items()
-            if payload is not None
-            and wanted.has(key)
-            and (not after or precedes(after, key))
-            and (end is None or not precedes(end, key))
-        ]
+        own = self._by_key(table).between(low, high, descending=wanted.descending)
+        found += islice(((key, payload) for _, key, payload in own if wanted.has(key)), limit + 1)
         found.sort(reverse=wanted.descending)
         count = _fitting([Document(*each, None) for each in found], limit, size_bytes_max)
         return Sifted(found[:count], end if count == len(found) else found[count - 1][0], skipped)
 
     def with_keys(self, table: str, survey: KeySurvey) -> KeySurvey:
         """Copy a finished survey of a table's keys, and add the keys that this transaction writes."""
-        found = KeySurvey(None, survey.shapes)
-        for key in self._writes.get(table, {}):
-            found.note(key)
-        return found
+        make = partial(SurveyedKeys, stored=survey)
+        return self._writes.of(table).overlay("surveyed keys", self.read_seq, make).survey()
 
     def remember_between(self, table: str, low: str, high: str) -> None:
         """Add the keys from `low` to `high` to the read set. An empty text is no bound."""
-        self._reads.add_range(table, low.encode(), high.encode() + b"\0" if high else b"")
+        self._reads.add_range(table, low.encode(), _behind(high))
 
     def remember_found(self, table: str, key: str) -> None:
         """Add a key found through an index to the read set, as if it had been read by key.
@@ -308,8 +288,7 @@ class Transaction:
 
         This is for direct reads of the snapshot (`view`), which do not show the transaction's own writes.
         """
-        low = max(prefix.encode(), after.encode() + b"\0" if after else b"")
-        self._reads.add_range(table, low, end_of(prefix.encode()) if end is None else end.encode() + b"\0")
+        self._reads.add_range(table, *_key_range(prefix, after, end))
 
     def index_range(
         self,
@@ -328,26 +307,23 @@ class Transaction:
         layout = self._view.index_layout(table, index)
         documents, end = [Document(each.key, each.payload, each) for each in page.revisions], page.after
         if table in self._writes:
-
-            def is_on_page(place: bytes) -> bool:
-                if not low <= place or (high and place >= high):
-                    return False
-                if descending:
-                    return (not after or place < after) and (end is None or place >= end)
-                return place > after and (end is None or place <= end)
-
-            written = self._writes[table]
-            own = [Document(key, payload, None) for key, payload in written.items() if payload is not None]
-            placed = [(_place(layout, each), each) for each in documents if each.key not in written]
-            placed += [(place, each) for each in own if is_on_page(place := _place(layout, each))]
+            if descending:
+                first, last = max(low, end or b""), _lower(high, after)
+            else:
+                first, last = max(low, after and after + b"\0"), _lower(high, end + b"\0" if end else b"")
+            written = self._writes.of(table)
+            ordered = written.overlay(("ordered", index), layout, partial(Ordered, layout=layout))
+            own = islice(ordered.between(first, last, descending=descending), limit + 1)
+            placed = [(_place(layout, each), each) for each in documents if each.key not in written.payloads]
+            placed += [(place, Document(key, payload, None)) for place, key, payload in own]
             placed.sort(reverse=descending)
             documents = [each for _, each in placed]
             count = _fitting(documents, limit, size_bytes_max)
             if count < len(documents):
                 documents, end = documents[:count], placed[count - 1][0]
         if end is None or documents:
-            last = None if end is None else documents[-1].payload
-            self.remember_index(table, index, low, high, last, descending=descending)
+            reached = None if end is None else documents[-1].payload
+            self.remember_index(table, index, low, high, reached, descending=descending)
         return IndexedPage(documents, end)
 
     def index_totals(
@@ -362,14 +338,10 @@ class Transaction:
         for low, high in ranges:
             self._reads.add_range(table, low, high, index)
             yield self._view.index_total(table, index, low, high)
-        if provable is None:
-            return
-        for key, payload in [*self._writes[table].items()]:
-            old = self._view.get(table, key)
-            if old is not None and old.op == "put" and old.erased_by is None:
-                yield _addend(provable, ranges, key, old.payload, -1)
-            if payload is not None:
-                yield _addend(provable, ranges, key, payload, 1)
+        if provable is not None:
+            make = partial(Corrections, provable=provable, stored=partial(self._stored, table))
+            basis = self.read_seq, self._view.erased(table), provable
+            yield from self._writes.of(table).overlay(("totals", index), basis, make).within(ranges)
 
     def _provable(self, table: str, index: str) -> Provable | None:
         """The definition of an index with provable counts and sums; None if the index was dropped."""
@@ -386,12 +358,12 @@ class Transaction:
         """Raise RuleBroken if the table is write-once, and the commit would refuse this write."""
         found = self._view.table(table)
         if found is not None and found.entry.write_once_seq is not None:
-            is_first = key not in self._writes.get(table, {}) and self._view.get(table, key) is None
+            is_first = key not in self._writes.payloads(table) and self._view.get(table, key) is None
             check_revision(found.entry, "delete" if document is None else "put", key, b"", is_first=is_first)
 
     def is_key_taken(self, table: str, key: str) -> bool:
         """Whether the key is that of an erased document in a referenced table, and so not free for INSERT."""
-        if table not in self._view.references.keeping_keys or key in self._writes.get(table, {}):
+        if table not in self._view.references.keeping_keys or key in self._writes.payloads(table):
             return False
         found = None if table in self._created else self._view.get(table, key)
         if found is None or found.op != "put" or found.erased_by is None:
@@ -401,10 +373,9 @@ class Transaction:
 
     def with_writes(self, table: str, index: str, survey: Survey) -> Survey:
         """Copy `survey`, the kinds of values in an index, and add the values that this transaction writes."""
-        found, layout = survey.copy(), self._view.index_layout(table, index)
-        for payload in filter(None, self._writes.get(table, {}).values()):
-            surveyed(found, layout, Members(payload))
-        return found
+        layout = self._view.index_layout(table, index)
+        make = partial(SurveyedValues, stored=survey, layout=layout)
+        return self._writes.of(table).overlay(("surveyed", index), (self.read_seq, layout), make).survey()
 
     def remember_index(
         self, table: str, index: str, low: bytes, high: bytes, last: bytes | None, *, descending: bool
@@ -440,7 +411,7 @@ class Transaction:
 
     def set_savepoint(self, number: int) -> None:
         """Set a savepoint, and release those with this number or a higher one."""
-        counts = len(self._table_ids), len(self._statements), self._operations
+        counts = len(self._table_ids), len(self._statements), self._writes.mark()
         self.savepoints.set(number, Totals(*counts, self._size_bytes, self._replaced))
 
     def roll_back_to(self, number: int) -> bool:
@@ -450,14 +421,10 @@ class Transaction:
         """
         if (savepoint := self.savepoints.take(number)) is None:
             return False
-        for (table, key), earlier in savepoint.earlier.items():
-            if isinstance(earlier, str):
-                self._writes[table].pop(key, None)
-            else:
-                self._writes[table][key] = earlier
-        tables, statements, self._operations, self._size_bytes, self._replaced = savepoint.totals
+        tables, statements, mark, self._size_bytes, self._replaced = savepoint.totals
+        self._writes.roll_back(mark, savepoint.earlier)
         for table in [*self._table_ids][tables:]:
-            del self._table_ids[table], self._writes[table]
+            del self._table_ids[table]
         del self._statements[statements:]
         return True
 
@@ -476,14 +443,9 @@ class Transaction:
         """
         if table not in self._table_ids:
             self._table_ids[table] = "" if table in self._created else self._open_table(table)
-        written = self._writes.setdefault(table, {})
-        before = written.get(key)
-        if self.savepoints:
-            self.savepoints.note(table, key, written.get(key, "unwritten"))
-        if key in written:
-            self._operations -= 1
-            self._size_bytes -= len(key) + len(written.pop(key) or b"")
-        if document is None and self._read(table, key) is None:
+        before = self._writes.payloads(table).get(key)
+        self._writes.discard(table, key)
+        if document is None and self.get(table, key) is None:
             return
         if document is not None and (declaration := self._declarations.get(table)) is not None:
             if document.count(b",") > DECLARED_VALUES_MAX:
@@ -491,10 +453,9 @@ class Transaction:
             document = stored_payload(declaration, document)
         if before is not None and before != document and table in self._write_once:
             self._replaced = table, key, before
-        written[key] = document
-        self._operations += 1
-        self.grow(len(key) + len(document or b""))
-        if self._operations > OPERATIONS_PER_TRANSACTION_MAX:
+        self._writes.add(table, key, document)
+        self.grow(0)
+        if self._writes.operations > OPERATIONS_PER_TRANSACTION_MAX:
             raise TransactionTooLarge(
                 f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents, so it has ended: "
                 "split it"
@@ -502,7 +463,7 @@ class Transaction:
 
     def reverses(self, table: str, key: str, document: bytes | None) -> bool:
         """Whether this write deletes a document that the transaction has written, or the other way round."""
-        written = self._writes.get(table, {})
+        written = self._writes.payloads(table)
         return key in written and (written[key] is None) != (document is None)
 
     def add_statement(self, text: str, sent: bytes) -> None:
@@ -526,12 +487,11 @@ class Transaction:
         refused (condition-failed, read-too-old) if anything in the read set has changed since.
         """
         operations, signatures = [], []
-        for table, written in self._writes.items():
-            for key, payload in written.items():
-                salt, signature = signed.get((table, key)) or (stamps.salt(), None)
-                op: Literal["put", "delete"] = "delete" if payload is None else "put"
-                operations.append(Operation(op, table, key, payload or b"", salt))
-                signatures.append(signature)
+        for table, key, payload in self._writes.of_step(self._writes.step):
+            salt, signature = signed.get((table, key)) or (stamps.salt(), None)
+            op: Literal["put", "delete"] = "delete" if payload is None else "put"
+            operations.append(Operation(op, table, key, payload or b"", salt))
+            signatures.append(signature)
         if self._replaced is not None and self._replaced[:2] in self.written:
             operations.append(Operation("put", *self._replaced, stamps.salt()))
             signatures.append(None)
@@ -558,7 +518,7 @@ class Transaction:
         if self.written != set(documents) or self._replaced is not None:
             return False
         for table, key in documents:
-            found, payload = after.get(table, key), self._writes[table][key]
+            found, payload = after.get(table, key), self._writes.payloads(table)[key]
             if found is None or (found.op == "put") != (payload is not None):
                 return False
             dropped = dropped_columns(self._declarations.get(table))  # The commit may have removed them.
@@ -569,7 +529,7 @@ class Transaction:
     def grow(self, size_bytes: int) -> None:
         """Count memory that is kept for the transaction. Raises TransactionTooLarge."""
         self._size_bytes += size_bytes
-        if self._size_bytes > limits.TRANSACTION_SIZE_BYTES_MAX:
+        if self._size_bytes + self._writes.size_bytes > limits.TRANSACTION_SIZE_BYTES_MAX:
             raise TransactionTooLarge(
                 f"a transaction may have {limits.TRANSACTION_SIZE_BYTES_MAX} bytes of documents and "
                 "statements, so it has ended: split it"
@@ -582,6 +542,18 @@ class Transaction:
         found = self._view.get(table, key)
         self._reads.add_key(table, key)
         return found if found is not None and found.op == "put" and found.erased_by is None else None
+
+    def _stored(self, table: str, key: str) -> bytes | None:
+        """A document of the snapshot, which is not added to the read set."""
+        found = self._view.get(table, key)
+        return found.payload if found is not None and found.op == "put" and found.erased_by is None else None
+
+    def _is_erased(self, table: str, key: str) -> bool:
+        found = self._view.get(table, key)
+        return found is not None and found.op == "put" and found.erased_by is not None
+
+    def _by_key(self, table: str) -> Ordered:
+        return self._writes.of(table).overlay("keys", None, Ordered)
 
     def _open_table(self, table: str) -> str:
         """Cache the declaration of a table that is written, and return the table's id."""
@@ -596,20 +568,20 @@ class Transaction:
         return found.id
 
 
-def _addend(
-    provable: Provable, ranges: Sequence[tuple[bytes, bytes]], key: str, payload: bytes, sign: int
-) -> tuple[int, int] | None:
-    """What one document contributes to the (count, sum) totals of some index ranges.
+def _behind(key: str) -> bytes:
+    """The least bytes that sort after a key. An empty key is no bound, and stays empty."""
+    return key.encode() + b"\0" if key else b""
 
-    `sign` is 1 to add the document, or -1 to remove it. Returns None if the commit will refuse the document.
-    """
-    try:
-        entry, units = provable.entry(key, Members(payload))
-    except RuleBroken:
-        return None
-    place = bisect_right(ranges, entry, key=itemgetter(0)) - 1
-    is_within = place >= 0 and (not ranges[place][1] or entry < ranges[place][1])
-    return (sign, sign * units) if is_within else (0, 0)
+
+def _lower(high: bytes, other: bytes) -> bytes:
+    """The lower of two upper bounds, where empty bytes are no bound."""
+    return min(high, other) if high and other else high or other
+
+
+def _key_range(prefix: str, after: str, end: str | None) -> tuple[bytes, bytes]:
+    """The range low <= key < high of the keys with `prefix` for which `after < key <= end`."""
+    high = end_of(prefix.encode()) if end is None else end.encode() + b"\0"
+    return max(prefix.encode(), _behind(after)), high
 
 
 def _fitting(documents: Sequence[Document], limit: int, size_bytes_max: int) -> int:
