@@ -409,6 +409,55 @@ class SignedLoad(Load, array_like=True, frozen=True, tag="signed-load"):
     """A `Load` with signed lines. It leaves out lines whose signatures are invalid."""
 
 
+class StartCounter(msgspec.Struct, array_like=True, frozen=True, tag="start-counter"):
+    """A step that gives a new serial column its counter, with `next` as the first free number.
+
+    The counter's key has the table's id, which the leader does not know if the same run creates the table.
+    """
+
+    table: str
+    column: str
+    next: int
+    salt: bytes
+
+
+Step = (
+    CreateTable
+    | CreateDeclaredTable
+    | CreateSqlTable
+    | DeclareTable
+    | AlterTable
+    | DropTable
+    | UndropTable
+    | UndropWithIndexes
+    | CreateIndex
+    | CreateProvableIndex
+    | DropIndex
+    | Transact
+    | Updating
+    | StartCounter
+)
+
+
+class Steps(Transact, array_like=True, frozen=True, tag="steps"):
+    """A transaction that applies `steps` before its own operations: all of them, or none (apply/steps.py).
+
+    The steps get this command's ledger, id and author, and have no conditions of their own. The leader has
+    validated the documents of `checked_tables` as of block `checked_seq`, so none may have changed since.
+    That and the conditions are checked once, before the first step.
+    """
+
+    steps: tuple[Step, ...] = ()
+    checked_seq: int = 0
+    checked_tables: tuple[str, ...] = ()
+
+    @property
+    def all_operations(self) -> tuple[Operation, ...]:
+        """The operations of the steps, and then the command's own."""
+        earlier = [each for step in self.steps if isinstance(step, Transact) for each in step.operations]
+        return (*earlier, *self.operations)
+
+
 class Expiry(msgspec.Struct, array_like=True, frozen=True):
     """The grounds for an automatic erasure: the newest `version` is older than the table's limit, `days`."""
 
@@ -653,6 +702,7 @@ Command = (
     | Updating
     | Load
     | SignedLoad
+    | Steps
     | Erase
     | Seal
     | CloseTime

@@ -142,6 +142,17 @@ class TableState:
 
 
 @dataclass(slots=True)
+class Run:
+    """The command `Steps` that is being applied. All of its blocks get the time `at`."""
+
+    at: int
+    build_documents_left: int
+    """How many more documents the run may add to new indexes. The rest is built in the background."""
+    validated_indexes: set[int] = field(default_factory=set)
+    """Unfinished unique indexes, by number, against which the leader has checked the run's writes."""
+
+
+@dataclass(slots=True)
 class LedgerState:
     """The in-memory state of a ledger as of the newest applied command.
 
@@ -208,6 +219,7 @@ class LedgerState:
 
     Transaction ids begin with their time, so most new ids exceed it and need no lookup for duplicates.
     """
+    run: Run | None = field(default=None, compare=False)
     number: int = field(init=False)
     transactions_prefix: bytes = field(init=False)
     _references: References | None = field(default=None, init=False, compare=False)
@@ -323,8 +335,10 @@ class LedgerState:
 
         Later than every block and than every time that a reader asked about, so that what a ledger held at a
         time never changes once it was reported. During an import it is 1 µs after the last block instead,
-        so that replayed transactions can keep their original times.
+        so that replayed transactions can keep their original times. The blocks of a run share one time.
         """
+        if self.run is not None:
+            return self.run.at
         if self.row.importing:
             return self.last_at + 1
         return max(proposed_at, self.last_at + 1, self.closed_at + 1)

@@ -119,6 +119,12 @@ INDEX_BUILD_DOCUMENTS = 256
 INDEX_BUILD_SIZE_BYTES = 1 << 20
 """The limit on the total size of the documents in one index build step, so that it takes milliseconds."""
 
+STEPS_MAX = 2_000
+"""The most steps of a transaction. Every replica applies them twice, without a pause."""
+
+RUN_BUILD_DOCUMENTS = 8 * INDEX_BUILD_DOCUMENTS
+"""About how many documents the steps of one transaction add to new indexes at once."""
+
 INDEXES_CACHED = index_layout.INDEXES_CACHED
 """The maximum number of index definitions whose parsed fields are cached."""
 

@@ -135,6 +135,27 @@ class Violated(Refused, array_like=True, frozen=True, tag="violated"):
     rule: str = ""
 
 
+class StepRefused(Refused, array_like=True, frozen=True, tag="step-refused"):
+    """A step of `Steps` was refused, and with it the whole command.
+
+    `step` is its position; the command's own operations come last. `constraint` is the name of an index, a
+    foreign key or a check of `table`. `field` and `rule` are as in `Violated`. What is unknown is empty.
+    """
+
+    field: str = ""
+    rule: str = ""
+    step: int = 0
+    table: str = ""
+    constraint: str = ""
+
+
+def located(refused: Refused, table: str, constraint: str = "") -> StepRefused:
+    """A step's refusal with the names of its table and constraint, unless it has them already."""
+    if isinstance(refused, StepRefused):
+        return refused
+    return StepRefused(**msgspec.structs.asdict(refused), table=table, constraint=constraint)
+
+
 class LedgerChanged(msgspec.Struct, array_like=True, frozen=True, tag="ledger"):
     """A command other than a transaction succeeded. `created`: it made a new object, such as a ledger."""
 

@@ -9,11 +9,11 @@ single write does not wait for others, and a bulk load keeps every disk busy.
 An entry takes commands from four queues, in this order. A fifth queue waits for a table lock.
 
     queue     filled by                        commands
-    _first    submit_first                     acts on a whole ledger; one for each entry
+    _first    submit_first, submit, locked     acts on a whole ledger, and runs of steps; one for each entry
     _ahead    submit_ahead                     the node's own few commands, such as seals
     _single   submit, locked                   clients' writes
     _bulk     submit_patiently, commit_step    bulk loads, imports and background work
-    _blocked  submit                           writes to a locked table; `unlock` moves them to `_single`
+    _blocked  submit                           writes to a locked table; `unlock` queues them again
 
 Transactions are optimistic. A statement that conflicts repeatedly locks its tables for a moment (`locked`),
 or steady writes would starve it.
@@ -53,7 +53,7 @@ from consensus.errors import ConsensusError, NotLeader, TooManyProposals
 from node import limits
 from node.ledger.chains import CURRENT_LINK, Link
 from node.ledger.pacing import YIELDING_DOCUMENTS_MAX, Pacing
-from storage.commands import Command, Transact, encode_command, join_group
+from storage.commands import Command, Steps, Transact, encode_command, join_group
 from storage.outcomes import Outcome
 
 PENDING_SIZE_BYTES_MAX = 64 << 20
@@ -278,7 +278,7 @@ class Committer:
         The future fails with NotLeader or Overloaded (nothing written) or CommitUnknown. In a chain of
         ordered writes (chains.py), it fails with PredecessorFailed if an earlier write has failed.
         """
-        queue = self._blocked if self._locked and self._is_blocked(command) else self._single
+        queue = self._blocked if self._locked and self._is_blocked(command) else self._queue_for(command)
         link = CURRENT_LINK.get()
         if link is None or not isinstance(command, Transact):
             return self._submit(command, queue)
@@ -298,6 +298,10 @@ class Committer:
         outcome = self._submit(command, self._first)
         self._first[-1].following = following
         return outcome
+
+    def _queue_for(self, command: Command | None) -> deque[_Pending]:
+        """The queue of a client's command. Steps are tried on the stored state (storage/apply/steps.py)."""
+        return self._first if type(command) is Steps and command.steps else self._single
 
     def _submit(self, command: Command, queue: deque[_Pending]) -> asyncio.Future[Outcome]:
         self._check_open()
@@ -425,7 +429,7 @@ class Committer:
                 await self._until_applied()
             except CommitUnknown as error:  # Of the empty command; the caller has written nothing.
                 raise Overloaded(f"earlier writes were not confirmed: {error}") from error
-            yield lambda command: self._submit(command, self._single)
+            yield lambda command: self._submit(command, self._queue_for(command))
         finally:
             timer.cancel()
             self.unlock()
@@ -454,12 +458,13 @@ class Committer:
             self._fail([item], error)
             return
         self._pending_size_bytes += len(item.encoded)
-        self._single.append(item)
+        self._queue_for(command).append(item)
 
     def _is_blocked(self, command: Command) -> bool:
         if not self._locked or not isinstance(command, Transact):
             return False
-        return any((command.ledger, each.table) in self._locked for each in command.operations)
+        operations = command.all_operations if isinstance(command, Steps) else command.operations
+        return any((command.ledger, each.table) in self._locked for each in operations)
 
     async def close(self, timeout_s: float) -> None:
         """Refuse new commands, wait for the present ones, then fail the rest."""

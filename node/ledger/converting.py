@@ -2,16 +2,29 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 
 from msgspec.structs import replace
 
 from node.ledger.committer import CommandTooLarge
 from node.ledger.dropped_columns import DroppedValueSigned, removing, repeated, stale_values, without_fields
 from stele.rules.conversion import stored_payload
-from stele.rules.declaration import quoted
+from stele.rules.declaration import Declaration, quoted
 from stele.rules.redeclaration import dropped_columns
-from storage.commands import Command, Operation, RequestApproval, Transact
+from storage.commands import (
+    Command,
+    CreateDeclaredTable,
+    CreateTable,
+    DeclareTable,
+    Operation,
+    RequestApproval,
+    Step,
+    Steps,
+    Transact,
+)
+from storage.limits import STEPS_MAX
 from storage.store import Store
 
 DECLARED_VALUES_MAX = 300_000
@@ -21,6 +34,13 @@ Every replica checks all of these values without a pause.
 """
 
 TOO_MANY_VALUES = f"a transaction may write {DECLARED_VALUES_MAX} values to declared tables: split it"
+TOO_MANY_STEPS = (
+    f"a transaction may have {STEPS_MAX} steps, which are definitions and the groups of writes between "
+    "them: split it"
+)
+
+Declared = Callable[[str], Declaration | None]
+"""Gives a table's declaration by its name."""
 
 
 @dataclass
@@ -34,18 +54,51 @@ class Converting:
 
     def converted(self, command: Command) -> Command:
         """The command, with its documents converted to their tables' field types. Raises CommitError."""
+        if type(command) is Steps:
+            return self._steps(command)
         if isinstance(command, Transact):
-            return self._transaction(self._without_dropped(command))
+            return self._written(command, partial(self.store.declaration, command.ledger))
         if isinstance(command, RequestApproval) and isinstance(command.wanted, Transact):
-            return replace(command, wanted=self._transaction(self._without_dropped(command.wanted)))
+            declared = partial(self.store.declaration, command.ledger)
+            return replace(command, wanted=self._written(command.wanted, declared))
         return command
 
-    def _without_dropped(self, command: Transact) -> Transact:
+    def _steps(self, command: Steps) -> Transact:
+        """Convert each step's documents to the declarations that the steps before it leave."""
+        if len(command.steps) > STEPS_MAX:
+            raise CommandTooLarge(TOO_MANY_STEPS)
+        if sum(each.payload.count(b",") for each in command.all_operations) > DECLARED_VALUES_MAX:
+            raise CommandTooLarge(TOO_MANY_VALUES)
+        pending: dict[str, Declaration | None] = {}
+
+        def declared(table: str) -> Declaration | None:
+            return pending[table] if table in pending else self.store.declaration(command.ledger, table)
+
+        steps: list[Step] = []
+        for step in command.steps:
+            if isinstance(step, Transact):
+                step = self._written(replace(step, ledger=command.ledger), declared)
+            elif isinstance(step, CreateDeclaredTable | DeclareTable):
+                pending[step.table] = step.declaration
+            elif isinstance(step, CreateTable):
+                pending[step.table] = None
+            steps.append(step)
+        return self._written(replace(command, steps=tuple(steps)), declared)
+
+    def _written(self, command: Transact, declared: Declared) -> Transact:
+        return self._transaction(self._without_dropped(command, declared), declared)
+
+    def _without_dropped(self, command: Transact, declared: Declared) -> Transact:
         tables = {each.table for each in command.operations}
-        if not any(dropped_columns(self.store.declaration(command.ledger, each)) for each in tables):
+        if not any(dropped_columns(declared(each)) for each in tables):
             return command
         operations = [*command.operations]
-        stale = [stale_values(self.store, command.ledger, each.table, each.key) for each in operations]
+        stale = [
+            stale_values(self.store, command.ledger, each.table, each.key, declaration)
+            if (declaration := declared(each.table))
+            else {}
+            for each in operations
+        ]
         # A row with a new key is a delete and a put.
         deleted = [
             (each.table, values)
@@ -67,14 +120,14 @@ class Converting:
                     )
         return replace(command, operations=tuple(operations))
 
-    def _transaction(self, command: Transact) -> Transact:
+    def _transaction(self, command: Transact, declared: Declared) -> Transact:
         changed: dict[int, Operation] = {}
         table, declaration, values = None, None, 0
         for index, operation in enumerate(command.operations):
             if operation.op != "put":
                 continue
             if operation.table != table:
-                table, declaration = operation.table, self.store.declaration(command.ledger, operation.table)
+                table, declaration = operation.table, declared(operation.table)
             if declaration is None:
                 continue
             values += operation.payload.count(b",")

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from node.ledger.committer import CommitError
 from stele.format.canonical import canonicalize
-from stele.rules.declaration import ION
+from stele.rules.declaration import ION, Declaration
 from stele.rules.redeclaration import dropped_columns
 from stele.rules.updates import decode_change, fault_of
 from storage.commands import Operation
@@ -26,9 +26,14 @@ class DroppedValueSigned(CommitError):
     """A signed document has the value of a dropped column, which the leader cannot remove."""
 
 
-def stale_values(store: Store, ledger: str, table: str, key: str) -> dict[str, Any]:
-    """A stored document's values in the columns that were dropped after its write."""
-    if not (names := dropped_columns(store.declaration(ledger, table))):
+def stale_values(
+    store: Store, ledger: str, table: str, key: str, pending: Declaration | None = None
+) -> dict[str, Any]:
+    """A stored document's values in the columns that were dropped after its write.
+
+    `pending` is the table's declaration in a transaction that has changed it.
+    """
+    if not (names := dropped_columns(pending or store.declaration(ledger, table))):
         return {}
     view = store.view(ledger)
     info = view.table(table)

@@ -54,7 +54,7 @@ from storage.commands import (
 from storage.errors import LedgerImporting, LedgerUnknown
 from storage.index.reading import IndexInfo
 from storage.ledger_state import CATALOGUE_TABLE
-from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Outcome, Refused, Violated
+from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Outcome, Refused, StepRefused, Violated
 from storage.store import Store
 from storage.view import View
 
@@ -622,6 +622,9 @@ def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
         rule=refused.rule if isinstance(refused, Violated) else UNSET,
         may_have_happened=True if refused == KEY_OF_UNKNOWN_REQUEST else UNSET,
     )
+    if isinstance(refused, StepRefused):
+        names = "table", "constraint", "field", "rule"
+        problem.members |= {name: value for name in names if (value := getattr(refused, name))}
     return concealed(problem)
 
 

@@ -21,6 +21,7 @@ from storage.commands import (
     RequestApproval,
     SetApprovals,
     SetRetention,
+    Steps,
     Transact,
     UndropTable,
 )
@@ -63,7 +64,9 @@ class Quotas:
         state = self._store.machine.ledgers.get(wanted.ledger)
         if state is None or not state.row.quota_size_bytes or wanted.ledger_id not in (b"", state.row.id):
             return
-        refusal = _why_refused(wanted, state)
+        steps = wanted.steps if isinstance(wanted, Steps) else ()
+        parts = [each for each in (*steps, wanted) if isinstance(each, (Transact, _CHANGING_TABLES))]
+        refusal = next(filter(None, (_why_refused(each, state) for each in parts)), None)
         if refusal is None:
             return
         # A repeated write must get its first answer: a refusal would claim that nothing was written.
@@ -94,7 +97,7 @@ class Quotas:
 
 def _why_refused(command: Transact | _CHANGING_TABLES, state: LedgerState) -> str | None:
     size_bytes, quota_size_bytes = state.size_bytes, state.row.quota_size_bytes
-    held = f"ledger {command.ledger!r} holds {size_bytes} bytes of contents and blocks"
+    held = f"ledger {state.name!r} holds {size_bytes} bytes of contents and blocks"
     way_out = "raise the quota, or erase contents"
     if isinstance(command, Transact):
         operations = counted(command, command.operations)

@@ -74,18 +74,18 @@ def change_catalogue(
     """Applies a change of a table, its indexes or its rules, or refuses it."""
     if isinstance(command, BuildIndex):
         return _build_index(state, transition, command)
-    outcome = _change(state, transition, command)
+    outcome = change_entry(state, transition, command)
     if isinstance(command, UndropWithIndexes) and not isinstance(outcome, Refused):
         for each in command.indexes:
             if not transition.has_committed(state, each.tx):
-                _change(state, transition, each, RESTORING if each.unique else BEGUN)
+                change_entry(state, transition, each, RESTORING if each.unique else BEGUN)
     if isinstance(command, ConcealHold) and not isinstance(outcome, Refused):
         tx, salt = derived_id(state, command.tx), sha256(command.salt).digest()
-        return _change(state, transition, replace(command, tx=tx, salt=salt))
+        return change_entry(state, transition, replace(command, tx=tx, salt=salt))
     return outcome
 
 
-def _change(
+def change_entry(
     state: LedgerState, transition: Transition, command: CatalogueChange, begun: Progress = BEGUN
 ) -> Outcome:
     """Check and commit a change of a table's catalogue entry, or refuse it.
@@ -124,7 +124,7 @@ def _change(
         refused = refused or misnamed(transition, table, signers)
     if not refused and isinstance(command, CreateProvableIndex) and state.roots_table is None:
         # The index then gets the next block, so its entry must be made again.
-        return _create_roots(state, transition, command) or _change(state, transition, command, begun)
+        return _create_roots(state, transition, command) or change_entry(state, transition, command, begun)
     return refused or _write(state, transition, command, entry, begun, opening)
 
 
@@ -144,7 +144,7 @@ def _concealed(entry: TableEntry, command: PlaceHold | ConcealHold, seq: int) ->
 def _create_roots(state: LedgerState, transition: Transition, cause: CreateProvableIndex) -> Refused | None:
     tx, salt = derived_id(state, cause.tx), sha256(cause.salt).digest()
     command = CreateSystemTable(state.name, state.roots_name, tx, cause.at, BY_CLUSTER, salt)
-    outcome = _change(state, transition, command)
+    outcome = change_entry(state, transition, command)
     return outcome if isinstance(outcome, Refused) else None
 
 

@@ -49,6 +49,11 @@ class _Part:
 
 def build(state: LedgerState, transition: Transition, table: TableState, index: Index) -> None:
     """Builds the next part of an index, within the limits of one command."""
+    if state.run is not None and table.revisions:
+        if state.run.build_documents_left <= 0:
+            transition.indexes.set_progress(index, index.progress)
+            return
+        state.run.build_documents_left -= min(table.revisions, limits.INDEX_BUILD_DOCUMENTS)
     if not index.progress.after:
         # It sees all documents before the index is ready. Readers of a former build keep theirs.
         index.survey = Survey(len(index.definition.fields))

@@ -24,7 +24,7 @@ from storage.commands import Operation
 from storage.index.change_log import DocumentChange, Entry
 from storage.index.definition import Index, IndexValueTooLarge
 from storage.ledger_state import LedgerState, TableState
-from storage.outcomes import Refused, Violated
+from storage.outcomes import Refused, Violated, located
 
 _PUT = rows.OP_NUMBERS["put"]
 
@@ -53,7 +53,7 @@ def changes_of(
             last.setdefault(operation.table, {})[operation.key] = operation
     found: list[TableChange] = []
     for name, written in last.items():
-        changed = _changes_of_table(transition, state.indexed[name], written)
+        changed = _changes_of_table(state, transition, state.indexed[name], written)
         if isinstance(changed, Refused):
             return changed
         found.append(changed)
@@ -95,7 +95,7 @@ def _change_tree(
 
 
 def _changes_of_table(
-    transition: Transition, table: TableState, written: dict[str, Operation]
+    state: LedgerState, transition: Transition, table: TableState, written: dict[str, Operation]
 ) -> TableChange | Refused:
     indexes = table.kept_indexes
     nothing = (b"",) * len(indexes)
@@ -116,7 +116,7 @@ def _changes_of_table(
                 if index.definition.unique and None not in values:
                     other = holders.setdefault(index.prefix + encoded, key)
                     if other != key:
-                        return _violation(table, index, key)
+                        return _named(state, _violation(table, index, key), table, index)
         before = nothing
         if current := transition.current_row(table, table.current_prefix + key.encode()):
             if current[-1] == _PUT:
@@ -124,12 +124,14 @@ def _changes_of_table(
             elif current[-1] == rows.CURRENT_ERASED:
                 change.were_erased.add(key)
         documents.append(DocumentChange(key, before, after))
-    if holders and (refused := _taken_refusal(transition, change, holders)):
+    if holders and (refused := _taken_refusal(state, transition, change, holders)):
         return refused
     return change
 
 
-def _taken_refusal(transition: Transition, change: TableChange, wanted: Container[bytes]) -> Refused | None:
+def _taken_refusal(
+    state: LedgerState, transition: Transition, change: TableChange, wanted: Container[bytes]
+) -> Refused | None:
     """Refuses a write whose new unique-index values, `wanted`, belong to a document that it leaves alone."""
     for place, index in enumerate(change.indexes):
         if not index.definition.unique:
@@ -140,7 +142,7 @@ def _taken_refusal(transition: Transition, change: TableChange, wanted: Containe
                 holder = transition.indexes.holder(index, entry)
                 # Another document that the transaction writes has other values now, or was refused before.
                 if holder and holder not in change.written:
-                    return _violation(change.table, index, each.key)
+                    return _named(state, _violation(change.table, index, each.key), change.table, index)
     return None
 
 
@@ -224,6 +226,11 @@ def _violation(table: TableState, index: Index, key: str) -> Refused:
         f"another document in {table.name!r} has the same {', '.join(index.definition.fields)} as {key!r}, "
         f"and index {index.definition.name!r} is unique",
     )
+
+
+def _named(state: LedgerState, refused: Refused, table: TableState, index: Index) -> Refused:
+    """The refusal with the names as fields. Only the refusals of `Steps` may store them."""
+    return refused if state.run is None else located(refused, table.name, index.definition.name)
 
 
 def _entries_now(transition: Transition, table: TableState, key: str) -> tuple[bytes, ...]:

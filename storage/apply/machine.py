@@ -41,6 +41,7 @@ from storage.apply.retention_checks import (
     tables_kept,
 )
 from storage.apply.seal import forget_unsealed, seal, seal_due, work_ahead
+from storage.apply.steps import apply_steps
 from storage.apply.transact import refusal, transact
 from storage.apply.transition import Dispute, Transition
 from storage.apply.well_formed import malformed
@@ -62,6 +63,7 @@ from storage.commands import (
     SeparateCopies,
     SetApprovals,
     SetLedger,
+    Steps,
     Transact,
     UndatedGroup,
     decode_group,
@@ -150,6 +152,7 @@ class LedgerMachine:
         transition = Transition(self.disk, group.at)
         transition.check_time, transition.legacy = self.check_time, legacy_at(self.required_version)
         transition.earliest_at = self.earliest_at(group.at)
+        transition.first_command = next(iter(group.commands), None)
         transition.stored.prefetch(group.commands, self.ledgers)
         if isinstance(group, UndatedGroup) and self._apply_undated:
             outcomes = self._apply_undated(transition, group, index, self.ledgers, self._apply_command)
@@ -457,6 +460,8 @@ def _write(
         if command.ends_requests and isinstance(outcome, Committed) and not outcome.repeated:
             end_requests_to_write(state, transition, command, outcome.seq)
         return outcome
+    if type(command) is Steps:
+        return apply_steps(state, transition, command)
     if command.stream is not None and command.idempotency_key is not None:
         return load_lines(state, transition, command, command.stream, command.idempotency_key)
     return transact(state, transition, command)

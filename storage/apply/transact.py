@@ -29,7 +29,7 @@ from storage.capacity import counted, quota_refusal
 from storage.commands import Condition, Load, Operation, SignedOperation, Transact, Updating
 from storage.errors import InvariantBroken, TableDropped, no_branch_for
 from storage.ledger_state import LedgerState, TableState, first_outcome
-from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Missing, Refused, Updated
+from storage.outcomes import KEY_OF_UNKNOWN_REQUEST, Committed, Missing, Refused, Updated, located
 from storage.rows import OP_NUMBERS
 
 _PUT, _DELETE = rows.OP_NUMBERS["put"], rows.OP_NUMBERS["delete"]
@@ -42,12 +42,10 @@ def transact(state: LedgerState, transition: Transition, command: Transact) -> C
     key_hash = b""
     if key is not None:
         key_hash = keys.request_hash(key)
-        if (answer := transition.first_answer(state, key_hash)) is not None:
-            return _repeated(state, transition, answer, command)
-        if (forgotten := key_forgotten(state.row, key)) is not None:
-            return forgotten
+        if (earlier := earlier_outcome(state, transition, command, key, key_hash)) is not None:
+            return earlier
     if type(command) is Updating:
-        outcome = _commit_updates(state, transition, command)
+        outcome = commit_updates(state, transition, command)
     else:
         outcome = commit(state, transition, command, range(len(command.operations)))
     if isinstance(outcome, Committed) and not outcome.repeated:
@@ -55,7 +53,8 @@ def transact(state: LedgerState, transition: Transition, command: Transact) -> C
     return outcome
 
 
-def _commit_updates(state: LedgerState, transition: Transition, command: Updating) -> Committed | Refused:
+def commit_updates(state: LedgerState, transition: Transition, command: Updating) -> Committed | Refused:
+    """Evaluates the updates of `command`, and commits the resulting documents."""
     for name in dict.fromkeys(map(_table_of, command.operations)):
         if refused := _write_refusal(state, name):
             return refused
@@ -70,10 +69,12 @@ def _commit_updates(state: LedgerState, transition: Transition, command: Updatin
     return Updated(outcome.seq, outcome.at, outcome.tx, outcome.versions, documents=documents)
 
 
-def _repeated(
-    state: LedgerState, transition: Transition, answer: rows.FirstAnswer, command: Transact
-) -> Committed | Refused:
-    """The outcome for an idempotency key that has committed something before."""
+def earlier_outcome(
+    state: LedgerState, transition: Transition, command: Transact, key: str, key_hash: bytes
+) -> Committed | Refused | None:
+    """The outcome for an idempotency key that has, or may have, committed before; None for a new key."""
+    if (answer := transition.first_answer(state, key_hash)) is None:
+        return key_forgotten(state.row, key)
     reused = key_reused(answer, command.request_digest)
     if reused is not None:
         return reused
@@ -208,7 +209,7 @@ def refusal(
             table = state.tables.get(checked)
             if table is None or not table.is_writable:
                 return _write_refusal(state, checked)
-            if table.kept_indexes and (refused := _restoring_refusal(table)):
+            if table.kept_indexes and (refused := _restoring_refusal(state, table)):
                 return refused
             has_rules = has_rules or table.restricts_writes
             is_declared = is_declared or _is_restricted(state, table)
@@ -230,8 +231,8 @@ def refusal(
     if command.conditions and (refused := _conditions_refusal(state, transition, command)):
         return refused
     if is_declared and not isinstance(command, Load):
-        for _, violated in violations(state, transition, operations):
-            return violated
+        for at, violated in violations(state, transition, operations):
+            return violated if state.run is None else located(violated, operations[at].table)
     missing = None
     if deletes and not isinstance(command, Load):
         missing = next(iter(missing_documents(state, transition, operations).values()), None)
@@ -302,9 +303,9 @@ def _system_refusal(state: LedgerState, transition: Transition, operation: Opera
     return None
 
 
-def _restoring_refusal(table: TableState) -> Refused | None:
+def _restoring_refusal(state: LedgerState, table: TableState) -> Refused | None:
     for index in table.kept_indexes:
-        if index.is_restoring:
+        if index.is_restoring and not (state.run and index.number in state.run.validated_indexes):
             detail = (
                 f"unique index {index.definition.name!r} of table {table.name!r} is being rebuilt: "
                 "repeat this when `stele index list` shows it as ready"

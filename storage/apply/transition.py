@@ -15,6 +15,7 @@ from stele.rules.table import TableEntry
 from storage import keys, limits, rows
 from storage.apply.changes import Changes
 from storage.apply.stored_rows import StoredRows
+from storage.commands import Command
 from storage.database.disk import Disk
 from storage.errors import InvariantBroken
 from storage.index.step import IndexStep
@@ -87,6 +88,7 @@ class Transition:
         self.earliest_at = 0
         """The earliest time allowed for a new, non-imported block. An earlier time stops the replica."""
         self.legacy = legacy_at(0)
+        self.first_command: Command | None = None
         self._replaced_tables: dict[tuple[int, int], rows.TableUse] = {}
         """Updated usage of dropped tables whose names were reused, by ledger and table number."""
 

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from functools import lru_cache
 
 import msgspec
+from msgspec.structs import replace
 
 from stele.format.canonical import is_json_object
 from stele.format.errors import InvalidName
@@ -35,6 +36,7 @@ from storage.commands import (
     CreateLedger,
     CreateSystemTable,
     CreateTable,
+    DeclareTable,
     DropLedger,
     Erase,
     ForgetRequests,
@@ -45,6 +47,8 @@ from storage.commands import (
     Replay,
     RequestApproval,
     Seal,
+    StartCounter,
+    Steps,
     Transact,
     UndropWithIndexes,
     Updating,
@@ -87,6 +91,8 @@ def _check(command: Command) -> None:
         _check_keys(command.operations)
         if command.system:
             _check_system(command)
+        if type(command) is Steps:
+            _check_steps(command)
     elif isinstance(command, CatalogueChange):
         _check_ids(command.tx)
         check_table_name(command.table)
@@ -124,6 +130,23 @@ def _check(command: Command) -> None:
         _check_ids(command.tx)
     elif isinstance(command, BuildIndex):
         check_table_name(command.table)
+
+
+def _check_steps(command: Steps) -> None:
+    if len(command.steps) > limits.STEPS_MAX or command.stream is not None:
+        raise _Malformed(f"a transaction has at most {limits.STEPS_MAX} steps, and is not part of a stream")
+    for step in command.steps:
+        if isinstance(step, StartCounter):
+            if len(step.salt) != SALT_SIZE_BYTES:
+                raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
+            continue
+        if isinstance(step, UndropWithIndexes):
+            step = replace(step, indexes=tuple([replace(each, tx=command.tx) for each in step.indexes]))
+        _check(replace(step, tx=command.tx))
+        if isinstance(step, DeclareTable | UndropWithIndexes) and step.checked_seq is not None:
+            raise _Malformed("a step has no checked block of its own")
+        if isinstance(step, Transact) and (step.conditions or step.idempotency_key or step.stream):
+            raise _Malformed("a step has no conditions, idempotency key or stream of its own")
 
 
 def _check_system(command: Transact) -> None:

@@ -47,8 +47,10 @@ RESTORING: Final = Progress(detail="it is rebuilt after an import, and writes to
 REKEYING: Final = Progress(detail="it is rebuilt after ALTER TABLE, and writes to its table wait")
 """The initial build progress of a unique index that is rebuilt because ALTER TABLE changed its keys.
 
-Do not reword `detail` here or in RESTORING: the text is stored, and is compared to recognize the state.
+Do not reword any of these details: the text is stored, and is compared to recognize the state.
 """
+VALIDATED: Final = Progress(detail="it is built after its transaction, and writes to its table wait")
+"""The initial build progress of a unique index that a run creates, whose leader has found no duplicates."""
 
 _PLAIN: Final = Document(b"{}")
 """A placeholder for `Survey.note_columns`, which expects the document that the indexed values came from.
@@ -107,7 +109,13 @@ class Index:
         return self.progress.state == "building" and self.progress.detail in (
             RESTORING.detail,
             REKEYING.detail,
+            VALIDATED.detail,
         )
+
+    @property
+    def has_duplicates(self) -> bool:
+        """Whether the build has failed on equal values. The stored text has a fixed format."""
+        return self.progress.state == "failed" and self.progress.detail.startswith("documents ")
 
     def values_of(self, document: Document) -> list[Any]:
         """The document's value of each indexed field; None if it is null or missing.

@@ -243,6 +243,13 @@ class Journal:
                 high = middle
         return low - 1 if low else None
 
+    def run_start(self, seq: int) -> int:
+        """The first block of the transaction that has made block `seq`."""
+        tx = parse_header(self.header(seq)).tx
+        while seq and parse_header(self.header(seq - 1)).tx == tx:
+            seq -= 1
+        return seq
+
     def is_past(self, at: int, latest: int) -> bool:
         """Whether no later block can get a time at or below `at`: what was committed by then is final.
 

@@ -9,7 +9,7 @@ proposes RequireVersion, so that an older node that joins later stops there (nod
 
 from __future__ import annotations
 
-from storage.commands import AlterTable, Command, CreateSqlTable
+from storage.commands import AlterTable, Command, CreateSqlTable, Steps
 
 FIRST_VERSION = 3
 """Ledgers, tables, transactions, bulk loads, erasures, seals and the correction of time.
@@ -72,7 +72,7 @@ LATEST_VERSION = STEPS_VERSION
 COMMON_VERSION = COUNTERS_VERSION
 """The version that every member speaks: consensus/wire/handshake.py refuses lower ones."""
 
-COMMAND_VERSIONS: dict[type[Command], int] = {CreateSqlTable: STEPS_VERSION, AlterTable: STEPS_VERSION}
+COMMAND_VERSIONS: dict[type[Command], int] = dict.fromkeys((CreateSqlTable, AlterTable, Steps), STEPS_VERSION)
 """The version that introduced each command that is newer than COMMON_VERSION."""
 
 

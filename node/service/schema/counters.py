@@ -14,7 +14,6 @@ import asyncio
 from collections import OrderedDict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from hashlib import sha256
 
 from msgspec.json import decode
 
@@ -28,6 +27,7 @@ from stele.format.names import table_name
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import Declaration, field_named
 from stele.rules.field_notes import Identity
+from stele.rules.system import counter_key
 from storage.commands import Condition, Operation, Transact
 from storage.outcomes import Refused
 from storage.view import Revision, View
@@ -43,8 +43,6 @@ A failover loses the unused numbers of a reservation.
 """
 
 RANGES_KEPT = 4_096
-
-_HASH_LENGTH = 32
 
 
 @dataclass
@@ -186,15 +184,12 @@ class Counters:
 
 
 def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:
-    """Return (document key of a column's counter, the column's identity settings).
-
-    The key has a hash of the column's name, because the name may have characters that keys do not allow.
-    """
+    """Return (document key of a column's counter, the column's identity settings)."""
     info = view.table(table)
     found = info and field_named((info.declaration or Declaration()).fields, column)
     if info is None or found is None or (identity := found.notes.identity) is None:
         raise Problem("condition-failed", f"table {table!r} was altered meanwhile: repeat the statement")
-    return f"{info.id}:{sha256(found.name.encode()).hexdigest()[:_HASH_LENGTH]}", identity
+    return counter_key(info.id, found.name), identity
 
 
 def _interrupted() -> Overloaded:

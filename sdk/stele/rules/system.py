@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable
 from functools import cache
+from hashlib import sha256
 from typing import Final, Literal, NamedTuple, Protocol
 
 from stele.format.attachment import FileKeys, owner_part
@@ -33,6 +34,8 @@ ROOTS_TABLE: Final = "_index_roots"
 COUNTERS_TABLE: Final = "_stele_counters"
 """The table for counters of serial and identity columns. If the name is taken, it gets a suffix like `_2`."""
 
+_COLUMN_HASH_LENGTH = 32
+
 SystemKind = Literal["contexts", "attachments", "roots", "counters"]
 _KINDS: dict[str, SystemKind] = {CONTEXTS_TABLE: "contexts", ATTACHMENTS_TABLE: "attachments"}
 
@@ -45,6 +48,11 @@ def is_roots_name(name: str) -> bool:
 def is_counters_name(name: str) -> bool:
     """Whether `name` is a name for the system table that holds the counters of identity columns."""
     return re.fullmatch(f"{COUNTERS_TABLE}(_[1-9][0-9]*)?", name) is not None
+
+
+def counter_key(table_id: str, column: str) -> str:
+    """The key of a column's counter. The name is hashed, because keys do not allow all characters."""
+    return f"{table_id}:{sha256(column.encode()).hexdigest()[:_COLUMN_HASH_LENGTH]}"
 
 
 def system_kind(table: str, is_marked: bool) -> SystemKind | None:
