@@ -21,7 +21,7 @@ from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, St
 from node.query.missed import MissedFieldCheck
 from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, TakeNumbers
 from node.query.postgres import PostgresMetadata, check_repeatable_postgres, prepare_postgres, with_sqlstate
-from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, declaration_of
+from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, entry_of
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
@@ -43,6 +43,7 @@ from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration, Field
 from stele.rules.errors import ConstraintViolated
+from stele.rules.table import TableEntry
 from stele.rules.value_types import Types
 from stele.wire.postgres import PAGE_RULE, command_tag
 from stele.wire.problem_rules import ANSWER_RULE
@@ -60,8 +61,8 @@ CONDITIONS_LENGTH_MAX = 200
 """Characters kept of a statement's conditions in the statistics."""
 
 Sources = Mapping[str, Callable[[Row], Past]]
-Former = tuple[tuple[str, Declaration | None], ...]
-"""(name in the plan, table declaration) for each AS OF or `history()` source of a statement."""
+Former = tuple[tuple[str, TableEntry | None], ...]
+"""(name in the plan, table's entry) for each AS OF or `history()` source of a statement."""
 
 Send = Callable[[Lacks | Rows | Read], None]
 
@@ -130,7 +131,7 @@ def former_declarations(ask: StatementRequest, sources: Sources, read_pages: Rea
     for name, source in sources.items():
         # EXPLAIN needs no parameters, and the run reports a wrong number of them.
         with suppress(IndexError):
-            found.append((name, declaration_of(source(row), read_pages)))
+            found.append((name, entry_of(source(row), read_pages, by_label=ask.postgres is not None)))
     return tuple(found)
 
 
@@ -175,7 +176,8 @@ def prepare(
             codec_named(codec_name).literals,
             dropped=[each.name for each in tables if each.may_read and each.is_dropped],
             strict=strict,
-            declarations={each.name: each.declaration for each in tables} | dict(former),
+            declarations={each.name: each.declaration for each in tables}
+            | {name: each and each.declaration for name, each in former},
         )
     except QueryInvalid as error:
         raise instead_of_renaming(statement, tables) or error from None

@@ -13,6 +13,7 @@ from stele.query.values.indexed import Contents
 from stele.query.values.key_ranges import KeyRange, KeyShapes
 from stele.query.values.needles import Needle
 from stele.rules.declaration import Declaration
+from stele.rules.table import TableEntry
 
 _Ranges = tuple[tuple[bytes, bytes], ...]
 """The lower and upper bounds of ranges of an index (stele.format.index_keys)."""
@@ -161,6 +162,8 @@ class PastDeclaration(_Request, frozen=True):
     """Requests the table declaration (column types) for a historical read, such as AS OF."""
 
     past: Past
+    by_label: bool = False
+    """Whether AS OF a block or a time of the ledger names its table by the label that it had then."""
 
 
 class WalkChanges(_Request, frozen=True):
@@ -243,6 +246,8 @@ class Page(msgspec.Struct, frozen=True):
     """For historical reads: the table declarations that give the documents their types."""
     declared_by: Sequence[int] = ()
     """In a history: each revision's index into `declarations`."""
+    entry: TableEntry | None = None
+    """For `PastDeclaration`: the table's name, declaration and `sql`."""
     is_held: bool = False
     """For `HoldIndex`: whether the index can be read at the requested moment."""
     total: tuple[int, str] | None = None

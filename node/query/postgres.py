@@ -17,6 +17,7 @@ from stele.query.postgres.types import OIDS, UNKNOWN, Type
 from stele.query.repeatable import changing_call
 from stele.query.syntax.schema import Table
 from stele.rules.declaration import Declaration
+from stele.rules.table import TableEntry
 from stele.wire.postgres import Column, Description
 from stele.wire.problem_rules import GRAMMAR_RULE
 
@@ -32,7 +33,7 @@ class PostgresMetadata(NamedTuple):
 
 
 def prepare_postgres(
-    statement: str, tables: Sequence[Table], postgres: Postgres, former: Mapping[str, Declaration | None]
+    statement: str, tables: Sequence[Table], postgres: Postgres, former: Mapping[str, TableEntry | None]
 ) -> tuple[Plan, str, PostgresMetadata]:
     """A plan, its statement with the literals masked, and its description. Raises QueryError."""
     # Imported on demand: not all nodes need it, and it loads slowly.
@@ -52,7 +53,8 @@ def prepare_postgres(
     # A client sends the described types back, and an unknown one is inferred again.
     parameters = tuple([each if each in OIDS else UNKNOWN.name for each in planned.parameter_names])
     description = Description(planned.command, parameters, columns)
-    read = {each.name: each.declaration for each in tables if each.name in planned.from_tables} | dict(former)
+    read = {each.name: each.declaration for each in tables if each.name in planned.from_tables}
+    read |= {name: each and each.declaration for name, each in former.items()}
     warnings = _untyped_mirrors(read) if any(each.is_beside_source for each in tables) else ()
     converted = conversions(planned) if postgres.parameter_types else None
     return (

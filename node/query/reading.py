@@ -44,8 +44,8 @@ from stele.query.values.model import Value
 from stele.query.values.projection import WHOLE, Paths, Projection, below
 from stele.query.values.ranges import Range
 from stele.query.values.static_types import CHANGE
-from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Layout, layout_of
+from stele.rules.table import TableEntry
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 REQUEST_DOCUMENTS = 64
@@ -58,15 +58,15 @@ KEPT_DOCUMENTS_MAX = 100_000
 """A table with more documents is cached in memory only after a statement has scanned it a few times."""
 
 
-def declaration_of(past: Past, read_pages: ReadPages) -> Declaration | None:
-    """Fetch the table declaration (column types) for a historical read. Reads no documents.
+def entry_of(past: Past, read_pages: ReadPages, *, by_label: bool) -> TableEntry | None:
+    """Fetch a table's name, declaration and `sql` for a historical read. Reads no documents.
 
     AS OF gets the declaration in force at that moment. A history gets a declaration that allows extra fields,
     and lists today's fields that never had another type; a revision from before a field was declared may hold
     any value in it. None also if the table or the moment does not exist; the read itself reports that error.
     """
-    (page,) = read_pages([PastDeclaration(past.table, past)])
-    return page.declarations[0] if page.declarations else None
+    (page,) = read_pages([PastDeclaration(past.table, past, by_label)])
+    return page.entry
 
 
 class IndexMissing(Exception):

@@ -72,6 +72,7 @@ from stele.query.syntax.declarations import definitions_of
 from stele.query.syntax.schema import Table
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.declaration import Declaration
+from stele.rules.labels import table_labelled
 from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.table import TableEntry
 from storage.errors import BlockUnknown, TableUnknown
@@ -254,7 +255,7 @@ class StatementReads:
             case GroupTotals():
                 return await self._next_subtotals(wanted)
             case PastDeclaration():
-                return Page([], declarations=[await self._past_declaration(wanted)])
+                return Page([], entry=await self._past_entry(wanted))
             case WalkChanges():
                 return await self._changes(wanted)
             case CoverageWarnings():
@@ -579,15 +580,20 @@ class StatementReads:
 
     # The past.
 
-    async def _past_declaration(self, wanted: PastDeclaration) -> Declaration | None:
-        past = wanted.past
+    async def _past_entry(self, wanted: PastDeclaration) -> TableEntry | None:
+        past, by_label = wanted.past, False
         if isinstance(past, Snapshot):
+            by_label = wanted.by_label and not (past.moment and past.moment.is_source)
             past = await self._mirrors.in_ledger(past)
-        return None if isinstance(past, JournalRange) else await self._declaration(wanted.table, past)
+        return None if isinstance(past, JournalRange) else await self._entry(wanted.table, past, by_label)
 
     async def _declaration(self, table: str, past: Snapshot | History) -> Declaration | None:
-        """A table's declaration for a read of the past; None if it is unknown or not readable."""
-        if table in INFORMATION_SCHEMA or not self._may_read(table_name(table)):
+        entry = await self._entry(table, past)
+        return entry and entry.declaration
+
+    async def _entry(self, table: str, past: Snapshot | History, by_label: bool = False) -> TableEntry | None:
+        """What a plan needs to read a table's past; None if the table is unknown or not readable."""
+        if table in INFORMATION_SCHEMA or not (by_label or self._may_read(table_name(table))):
             return None
         with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
             moment = past.end if isinstance(past, History) else past.moment
@@ -595,10 +601,19 @@ class StatementReads:
                 return None
             view = self.view if moment is None else await self._as_of(moment)
             if isinstance(past, History):
-                return self.view.declarations(table).common(view.seq, self.view.seq)
-            found = view.table(table)
-            return None if found is None or found.state == "dropped" else found.declaration
+                common = self.view.declarations(table).common(view.seq, self.view.seq)
+                today = self.view.table(table)
+                return TableEntry(table, "active", declaration=common, sql=today and today.entry.sql)
+            found = next(self._readable([view.table(table)]), None)
+            if by_label and (found is None or found.label != table):
+                found = table_labelled(self._readable(tables_of(view)), table) or found
+            return found and TableEntry(found.name, "active", declaration=found.declaration, sql=found.sql)
         return None
+
+    def _readable(self, tables: Iterable[TableInfo | None]) -> Iterator[TableEntry]:
+        return (
+            each.entry for each in tables if each and each.state == "active" and self._may_read(each.name)
+        )
 
     async def _hold(self, view: View, table: str, index: str) -> Page:
         """Prepare an index for an AS OF read. Give up after about as much work as a table scan.

@@ -45,7 +45,7 @@ class _Schema(NamedTuple):
     tables: dict[str, _Forms]
     indexes: Mapping[tuple[str, str], HeldIndex]
     for_plans: dict[str, list[Table]]
-    """The schemas without statistics, for use in plan cache keys, by case-folded name."""
+    """The schemas without statistics, for use in plan cache keys, by case-folded name and label."""
 
     linked: dict[str, list[str]]
     """For each table written so far, the tables that share a foreign key with it."""
@@ -119,7 +119,7 @@ def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tu
     finally:
         view.release_indexes()
     ledger, found = view.ledger, []
-    for table in sorted([each for name in names for each in tables.get(name, ())], key=attrgetter("name")):
+    for table in sorted({each for name in names for each in tables.get(name, ())}, key=attrgetter("name")):
         name = table.name
         may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
         if may_read or may_write:
@@ -141,7 +141,8 @@ def _held_schema(view: View) -> _Schema:
     tables = {each.name: _forms(view, each) for each in tables_of(view, with_system=True)}
     for_plans: dict[str, list[Table]] = {}
     for table in schemas_of(each.plain for each in tables.values()):
-        for_plans.setdefault(fold(table.name), []).append(table)
+        for name in {fold(table.name), fold(table.label)}:
+            for_plans.setdefault(name, []).append(table)
     schema = _Schema(stamp, tables, view.held_indexes, for_plans, {})
     if stamp is not None:
         _SCHEMAS[id(stamp.catalogue)] = schema

@@ -1,4 +1,4 @@
-"""A refused delete or rename reaches a Django program, and the error's advice works."""
+"""A refused delete reaches a Django program, and the error's advice works."""
 
 import subprocess
 import sys
@@ -82,20 +82,6 @@ def test_django_sees_a_refused_delete_and_drops_the_foreign_key(project):
     assert project.names() == ["new"]
 
 
-def test_django_renames_a_field_and_a_model_and_keeps_their_names_in_the_database(project):
-    project.edit("name =", "title =")
-    assert "db_column" in project.manage("migrate")
-
-    next(project.folder.glob("bank/migrations/0002_*")).unlink()
-    kept = 'name = models.TextField(db_column="name")\n\n    class Meta:\n        db_table = "bank_account"'
-    project.edit("title = models.TextField()", kept)
-    project.edit("name =", "title =")
-    project.edit("Account", "Wallet")
-    assert not project.manage("migrate")
-    assert not project.manage("shell", "-c", "Wallet.objects.filter(title='old').update(title='new')")
-    assert project.names() == ["new"]
-
-
 DEFERRED = "DEFERRABLE INITIALLY DEFERRED"
 CASCADE = f"ON DELETE CASCADE {DEFERRED}"
 DELETE, PUT_BACK = "DELETE FROM t WHERE id = 1", "INSERT INTO t VALUES (1)"
@@ -161,9 +147,6 @@ def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):
     with psycopg.connect(database.dsn, autocommit=True) as connection:
         connection.execute("CREATE TABLE t (id int PRIMARY KEY)")
         for statement, sqlstate, remedy in (
-            ("ALTER TABLE t RENAME TO u", "0A000", "db_table"),
-            ("ALTER TABLE t RENAME CONSTRAINT t_pkey TO k", "0A000", "db_table"),
-            ("ALTER INDEX IF EXISTS t_pkey RENAME TO k", "0A000", "db_table"),
             ("CREATE SEQUENCE s", "0A000", "GenerationType.IDENTITY"),
             ("SELECT setval(pg_get_serial_sequence('t', 'id'), max(id)) FROM t", "42883", "loaddata"),
             ("SELECT nextval('s')", "0A000", "GenerationType.IDENTITY"),

@@ -3,7 +3,7 @@
 from types import SimpleNamespace
 
 from node.access.roles import Grant, Principal
-from node.query.reading import declaration_of
+from node.query.reading import entry_of
 from node.service.statement_reads import StatementReads
 from stele.query.plan.past import USER_TABLES, History, Moment, Snapshot
 from stele.query.syntax.declarations import parse_declaration
@@ -20,7 +20,8 @@ def declared(replica, past, *, seq=None, sender=_CALL):
 
     views = SimpleNamespace(store=SimpleNamespace(view=view))
     reads = StatementReads(sender, views, replica.view() if seq is None else replica.view(seq))
-    return declaration_of(past, lambda wanted: [_done(reads.page(each)) for each in wanted])
+    entry = entry_of(past, lambda wanted: [_done(reads.page(each)) for each in wanted], by_label=False)
+    return entry and entry.declaration
 
 
 def declare(replica, *definitions):

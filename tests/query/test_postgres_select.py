@@ -30,7 +30,7 @@ INDEXES = {"t": [Index("by_name", ("name",))], "u": []}
 
 def planned(text, **options):
     tables = [replace(Table.new(name, DECLARATION), indexes=tuple(INDEXES[name])) for name in ROWS]
-    former = dict.fromkeys(["history(t)", "t AS OF SEQ $1"], DECLARATION)
+    former = dict.fromkeys(["history(t)", "t AS OF SEQ $1"], tables[0].entry)
     return plan(text, tables, former=former, **options)
 
 

@@ -20,10 +20,12 @@ class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     name: str
     label: str = ""
     comment: str = ""
+    sequence: str = ""
+    """The name of a serial or identity column's sequence, unless the stored names give it."""
 
 
 class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """The properties of an index."""
+    """The properties of an index, or of the primary key."""
 
     name: str
     label: str = ""
@@ -41,6 +43,14 @@ class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     table: str
     on_delete: Action = "no action"
     on_update: Action = "no action"
+    deferrable: bool = False
+    deferred: bool = False
+    """Whether a transaction begins with the key's checks deferred to its commit."""
+
+    @property
+    def fields(self) -> tuple[tuple[str, ...], ...]:
+        """The columns as paths, as in a `Reference`."""
+        return tuple([(each,) for each in self.columns])
 
 
 class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True, cache_hash=True):
@@ -62,6 +72,14 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
 
     def index(self, name: str) -> SqlIndex:
         return next((each for each in self.indexes if each.name == name), None) or SqlIndex(name)
+
+    def column_label(self, name: str) -> str:
+        """The name by which the dialect knows a field."""
+        return self.column(name).label or name
+
+    def index_label(self, name: str) -> str:
+        """The name by which the dialect knows an index or the primary key."""
+        return self.index(name).label or name
 
     def with_column(self, name: str, **members: Any) -> Sql:
         """Copy the properties, changing some of one column."""

@@ -80,6 +80,11 @@ class TableEntry(msgspec.Struct, frozen=True, omit_defaults=True, cache_hash=Tru
             msgspec.structs.force_setattr(self, "system", True)
 
     @property
+    def label(self) -> str:
+        """The name by which PostgreSQL's dialect knows the table (stele.rules.labels)."""
+        return (self.sql and self.sql.label) or self.name
+
+    @property
     def is_creation(self) -> bool:
         """Whether the revision creates a table, and so gives the name a new id."""
         return self.state == "active" and self.created_seq is None

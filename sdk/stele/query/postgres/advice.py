@@ -8,12 +8,6 @@ DELETES = (
     "(Django: db_constraint=False; GORM: DisableForeignKeyConstraintWhenMigrating and DropConstraint; "
     "Drizzle: omit references(); JPA: ConstraintMode.NO_CONSTRAINT and ALTER TABLE … DROP CONSTRAINT)"
 )
-RENAMES = (
-    "take the rename out of the migration, and keep the old name in the database "
-    "(Django: set db_column, db_table or the index's name, and run makemigrations before you rename the "
-    "field or model; GORM: the tag column, or TableName(); Drizzle: the name in pgTable() or text(); "
-    "JPA: the name in @Column or @Table)"
-)
 SEQUENCES = (
     "use a serial or identity column (Django: BigAutoField; GORM: the tag autoIncrement; "
     "Drizzle: generatedAlwaysAsIdentity(); JPA: GenerationType.IDENTITY)"

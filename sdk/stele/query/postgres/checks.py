@@ -41,11 +41,11 @@ class _Analyzer(ExpressionAnalyzer):
         raise Invalid(NOT_SUPPORTED, "cannot use subquery in check constraint", node.at)
 
 
-def condition_of(node: syntax.Node, table: str, fields: Sequence[Field]) -> Condition:
-    """Convert a CHECK expression to a declaration's condition. Raises Invalid."""
-    columns = tuple([Column(each.name, Typed(exact(each.name), of_field(each))) for each in fields])
+def condition_of(node: syntax.Node, table: str, fields: Mapping[str, Field]) -> Condition:
+    """Convert a CHECK expression to a declaration's condition. `fields` are by label. Raises Invalid."""
+    columns = tuple([Column(name, Typed(exact(each.name), of_field(each))) for name, each in fields.items()])
     scope = Scope(Namespace((Range(table, columns),), columns), clause="check constraints")
-    return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields})
+    return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields.values()})
 
 
 def _term(node: tree.Node, fields: Mapping[str, Field], compared: Sequence[tree.Node] = ()) -> Condition:

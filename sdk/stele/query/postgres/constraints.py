@@ -47,11 +47,12 @@ class Unique(NamedTuple):
         fields = {each.name: each for each in (table.declaration or Declaration()).fields}
         duplicate = ""
         if table.may_read and fields:
-            names = ", ".join(map(quote_ident, self.columns))
+            names = ", ".join([quote_ident(table.sql.column_label(each)) for each in self.columns])
             texts = [text_forms.writer(of_field(fields[each]))(document.get(each)) for each in self.columns]
             duplicate = f"Key ({names})=({', '.join(map(str, texts))}) already exists."
-        message = f'duplicate key value violates unique constraint "{self.name}"'
-        return Violation(UNIQUE_VIOLATION, message, table.name, self.name, duplicate=duplicate)
+        label = table.sql.index_label(self.name)
+        message = f'duplicate key value violates unique constraint "{label}"'
+        return Violation(UNIQUE_VIOLATION, message, table.label, label, duplicate=duplicate)
 
 
 class Valid(NamedTuple):
@@ -118,14 +119,14 @@ class Constraints:
             raise self._failed(error) from None
 
     def _failed(self, error: ConstraintViolated) -> Failed:
-        relation = f'relation "{self.table.name}"'
+        relation = f'relation "{self.table.label}"'
         if error.rule == "not-null":
-            column = error.field.strip('"')
+            column = self.table.sql.column_label(error.field.strip('"'))
             message = f'null value in column "{column}" of {relation} violates not-null constraint'
-            return Violation(NOT_NULL_VIOLATION, message, self.table.name, column=column)
+            return Violation(NOT_NULL_VIOLATION, message, self.table.label, column=column)
         if any(each.name == error.rule for each in self._declaration.checks):
             message = f'new row for {relation} violates check constraint "{error.rule}"'
-            return Violation(CHECK_VIOLATION, message, self.table.name, error.rule)
+            return Violation(CHECK_VIOLATION, message, self.table.label, error.rule)
         return Failed(NOT_SUPPORTED, f"{relation} cannot hold this row: {error.fact}")
 
     def holder(self, unique: Unique, valid: Valid, row: Row) -> tuple[str, Value] | None:
@@ -187,9 +188,9 @@ class Constraints:
             if reference.name in deferred:
                 continue
             if (table, target) not in written and not (target and row[0].tables[table].has_key(target)):
-                what = f'insert or update on table "{self.table.name}"'
+                what = f'insert or update on table "{self.table.label}"'
                 message = f'{what} violates foreign key constraint "{reference.name}"'
-                raise Violation(FOREIGN_KEY_VIOLATION, message, self.table.name, reference.name)
+                raise Violation(FOREIGN_KEY_VIOLATION, message, self.table.label, reference.name)
 
     def _check_key(self, key: str | None, valid: Valid) -> None:
         try:
@@ -204,7 +205,7 @@ class Constraints:
         if any(row[0].tables[self.table.name].document(key)):
             raise self.uniques[0].violated(self.table, valid.typed)
         row[0].context.warn(
-            f"a row of {self.table.name} has a new key; its history, holds and files stay under the old key"
+            f"a row of {self.table.label} has a new key; its history, holds and files stay under the old key"
         )
 
     def _check_deleted(self) -> None:
@@ -213,8 +214,8 @@ class Constraints:
                 continue  # The commit refuses it. A program may catch an earlier error, and lose its writes.
             raise Violation(
                 FOREIGN_KEY_VIOLATION,
-                f'delete on table "{self.table.name}" violates foreign key constraint "{reference.name}" on '
-                f'table "{entry.name}": a referenced table refuses all deletes; {DELETES}',
-                entry.name,
+                f'delete on table "{self.table.label}" violates foreign key constraint "{reference.name}" on '
+                f'table "{entry.label}": a referenced table refuses all deletes; {DELETES}',
+                entry.label,
                 reference.name,
             )

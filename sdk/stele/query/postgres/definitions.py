@@ -8,34 +8,43 @@ from functools import partial
 from msgspec.structs import replace
 
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.advice import RENAMES, SEQUENCES
+from stele.query.postgres.advice import SEQUENCES
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.default_times import as_defined
-from stele.query.postgres.identity import MAXIMA, WIDENING, sequence_name, with_identity
+from stele.query.postgres.identity import MAXIMA, WIDENING, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name
+from stele.query.postgres.relations import exists, missing, relations_named, relations_of, table_named
+from stele.query.postgres.renames import label_notices, rename_column, rename_constraint, rename_relation
 from stele.query.postgres.schema_steps import SchemaSteps, Step, columns_being_filled
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, Unparsable
 from stele.query.postgres.syntax import Identifier
-from stele.query.postgres.table_draft import TableDraft, constraint_indexes, exists, relations_of, table_named
+from stele.query.postgres.table_draft import TableDraft
 from stele.query.postgres.types import Type, field_of
 from stele.query.syntax.definitions import ACTIONS_MAX
-from stele.query.syntax.schema import CreateTable, DropIndex, DropTable, Table, path_of
+from stele.query.syntax.schema import CreateTable, DropTable, Table, path_of
 from stele.rules.declaration import Field, quoted
 from stele.rules.differences import column_warnings, ignored
 from stele.rules.field_notes import Identity
+from stele.rules.labels import columns_by_label, free_name, table_labelled, with_names
 from stele.rules.references import references_of
+from stele.rules.sql import Sql
+from stele.rules.table import TableEntry
 
 _TABLE_CONSTRAINTS = ("CONSTRAINT", "CHECK", "PRIMARY", "UNIQUE", "FOREIGN")
+_RENAMING = ("ALTER TABLE", "ALTER INDEX", "ALTER SEQUENCE")
 _TEXTS = ("text", "varchar")
 
 
-def definition(text: str, tables: Iterable[Table]) -> tuple[SchemaSteps, str]:
-    """Parse CREATE, ALTER or DROP into (schema changes to run, command tag). Raises QueryInvalid."""
-    parser = DefinitionParser(text, tables)
+def definition(text: str, tables: Iterable[Table], taken: Iterable[str] = ()) -> tuple[SchemaSteps, str]:
+    """Parse CREATE, ALTER or DROP into (schema changes to run, command tag). Raises QueryInvalid.
+
+    `taken` has further stored names of tables, such as those of dropped ones.
+    """
+    parser = DefinitionParser(text, tables, taken)
     steps, tag = parser.statement()
     parser.finish()
-    return SchemaSteps(tuple(steps), tuple(parser.warnings), parser.ignored), tag
+    return SchemaSteps(tuple(steps), (*parser.warnings, *label_notices(steps)), parser.ignored), tag
 
 
 def check_syntax(text: str) -> None:
@@ -53,9 +62,10 @@ def check_syntax(text: str) -> None:
 
 
 class DefinitionParser(IdentityParser):
-    def __init__(self, text: str, tables: Iterable[Table]) -> None:
+    def __init__(self, text: str, tables: Iterable[Table], taken: Iterable[str] = ()) -> None:
         super().__init__(text)
         self._tables = {each.name: each for each in tables if not each.is_dropped}
+        self._taken = {*self._tables, *taken}
         self._constraints: list[Callable[[], None]] = []
         """Callbacks that add constraints, primary key first. They run last: they may name later columns."""
         self._parts = 0
@@ -74,10 +84,10 @@ class DefinitionParser(IdentityParser):
             "DROP INDEX": self._drop_indexes,
             "ALTER SEQUENCE": self._alter_sequence,
         }
+        if tag in _RENAMING and (steps := self._rename(tag)) is not None:
+            return steps, tag
         if tag == "CREATE SEQUENCE":
             raise self.error(NOT_SUPPORTED, f"{tag} is not supported: {SEQUENCES}", 0)
-        if tag == "ALTER INDEX" and any(each.word == "RENAME" for each in self.tokens):
-            raise self.unsupported("ALTER INDEX … RENAME", 0, RENAMES)
         if tag not in parsers:
             raise self.unsupported(tag[:60], 0)
         return parsers[tag](), tag
@@ -93,12 +103,55 @@ class DefinitionParser(IdentityParser):
                 "54000", f"a statement has at most {ACTIONS_MAX} columns, constraints and changes"
             )
 
+    def _rename(self, tag: str) -> list[Step] | None:
+        """Parse the rest of ALTER … RENAME. For any other ALTER, take nothing and return None."""
+        start, is_optional = self.place, self.take_all("IF", "EXISTS")
+        self.take("ONLY")
+        name = self.table_name()
+        if not self.take("RENAME"):
+            self.place = start
+            return None
+        kind = old = None
+        if tag == "ALTER TABLE" and not self.next_is("TO"):
+            kind, old = self.take("COLUMN", "CONSTRAINT"), self.name()
+        self.need("TO")
+        new = self.name()
+        self.finish()
+        found = relations_named(self._tables, name.text)
+        if not found and is_optional:
+            return []
+        if not found:
+            raise missing(name)
+        if len(found) > 1:  # As in PostgreSQL, ALTER TABLE and ALTER INDEX rename any kind of relation.
+            found = [each for each in found if (each.kind == "table") == (tag == "ALTER TABLE")]
+        if len(found) != 1:
+            raise self.error("42P09", f'several tables have an index "{name.text}"', name.at)
+        if tag == "ALTER SEQUENCE" and found[0].kind != "sequence":
+            raise self.error("42809", f'"{name.text}" is not a sequence', name.at)
+        if old is None:
+            return rename_relation(self._tables, found[0], new)
+        if kind is not None and kind.word == "CONSTRAINT":
+            return rename_constraint(self._tables, table_named(self._tables, name), old, new)
+        return rename_column(self._draft(name), old, new)
+
     # Tables.
+
+    def _found(self, name: Identifier) -> Table | None:
+        return table_labelled(self._tables.values(), name.text)
+
+    def _new_table(self, name: Identifier) -> Table:
+        """An empty table with this label. It gets another stored name if a renamed table has that one."""
+        stored = name.text
+        if (found := self._found(name)) is not None:
+            stored = found.name
+        elif stored in self._tables:
+            stored = free_name(stored, self._taken)
+        return Table(TableEntry(stored, "active", sql=None if stored == name.text else Sql(label=name.text)))
 
     def _create_table(self) -> list[Step]:
         is_optional = self.take_all("IF", "NOT", "EXISTS")
         name = self.table_name()
-        draft = TableDraft(Table.new(name.text), self._tables)
+        draft = TableDraft(self._new_table(name), self._tables)
         self._refuse("AS", "OF", "PARTITION")
         self.enclosed(lambda: self._element(draft))
         if self.take("WITH"):
@@ -107,10 +160,15 @@ class DefinitionParser(IdentityParser):
         if name.text in relations_of(self._tables):
             if not is_optional:
                 raise exists(name)
-            if name.text not in self._tables:
+            if self._found(name) is None:
                 self.warnings.append(ignored(f"relation {name.text!r}", "it is not a table"))
             elif self._complete_ignored(draft, f"table {name.text!r}"):
-                self.ignored = CreateTable(name.text, {}, True, draft.declared, bool(draft.write_once))
+                found = table_named(self._tables, name)
+                stored = {
+                    label: each.name for label, each in columns_by_label(found.declaration, found.sql).items()
+                }
+                declared = with_names(draft.declared, stored)
+                self.ignored = CreateTable(found.name, {}, True, declared, bool(draft.write_once))
             return []
         for add in self._constraints:
             add()
@@ -153,7 +211,7 @@ class DefinitionParser(IdentityParser):
         is_optional = self.take_all("IF", "EXISTS")
         self.take("ONLY")
         name = self.table_name()
-        if is_optional and name.text not in self._tables:
+        if is_optional and self._found(name) is None:
             self.place = len(self.tokens) - 1
             return []
         draft = (
@@ -203,8 +261,8 @@ class DefinitionParser(IdentityParser):
             self._alter_column(draft, self.name())
         elif self.next_is("(", ahead=1) and self.take("SET"):
             self._options(draft)
-        elif self.take("RENAME"):
-            raise self.unsupported("ALTER TABLE … RENAME", advice=RENAMES)
+        elif self.next_is("RENAME"):  # It cannot be combined with other changes.
+            raise self.wrong()
         else:
             raise self.unsupported(f"ALTER TABLE … {self.advance().word[:60]}")
 
@@ -248,22 +306,19 @@ class DefinitionParser(IdentityParser):
             raise self.error(NOT_SUPPORTED, f"ALTER SEQUENCE supports only RESTART; {WIDENING}")
         if not self.take("RESTART"):
             raise self.unsupported("ALTER SEQUENCE without RESTART")
-        for table in self._tables.values():
-            for each in table.declaration.fields if table.declaration else ():
-                if each.notes.identity and sequence_name(table.name, each.name) == name.text:
-                    draft = TableDraft(table, self._tables)
-                    draft.restart(Identifier(each.name), self.restart())
-                    return draft.alteration()
-        raise self.error("42P01", f'relation "{name.text}" does not exist', name.at)
+        for each in relations_named(self._tables, name.text):
+            if each.kind == "sequence":
+                draft = TableDraft(each.table, self._tables)
+                draft.restart(Identifier(each.table.sql.column_label(each.name)), self.restart())
+                return draft.alteration()
+        raise missing(name)
 
     def _drop_tables(self) -> list[Step]:
         is_optional = self.take_all("IF", "EXISTS")
         names = self.listed(self.table_name)
         self.take("RESTRICT", "CASCADE")
         rest = [
-            table_named(self._tables, each).name
-            for each in names
-            if each.text in self._tables or not is_optional
+            table_named(self._tables, each).name for each in names if self._found(each) or not is_optional
         ]
         steps: list[Step] = []
         kept = dict(self._tables)
@@ -276,8 +331,8 @@ class DefinitionParser(IdentityParser):
             }
             free = [each for each in dict.fromkeys(rest) if each not in referrers]
             if not free:
-                other = referrers[rest[0]]
-                message = f"cannot drop table {rest[0]} because table {other} references it"
+                table, other = kept[rest[0]].label, kept[referrers[rest[0]]].label
+                message = f"cannot drop table {table} because table {other} references it"
                 raise self.error("2BP01", message, names[0].at)
             steps += [DropTable(kept.pop(each).name, is_optional) for each in free]
         return steps
@@ -297,12 +352,13 @@ class DefinitionParser(IdentityParser):
         """Parse the definition of a column that exists, and warn if it differs."""
         others, self._constraints = self._constraints, []
         trial, found = TableDraft(Table.new(draft.table.name), self._tables), draft.declared
-        field = replace(self._column(trial, name), name=name.text)
-        trial.change(fields=tuple([field if each.name == name.text else each for each in found.fields]))
-        if name.text not in found.primary_key:  # The column may reference its own table.
+        trial.sql, stored = draft.sql, draft.column(name).name
+        field = replace(self._column(trial, name), name=stored)
+        trial.change(fields=tuple([field if each.name == stored else each for each in found.fields]))
+        if stored not in found.primary_key:  # The column may reference its own table.
             trial.change(primary_key=found.primary_key)
         if self._complete_ignored(trial, f"field {quoted(name.text)}"):
-            self.warnings += column_warnings(quoted(name.text), trial.declared, found)
+            self.warnings += column_warnings(quoted(stored), trial.declared, found)
         self._constraints = others
 
     def _column(self, draft: TableDraft, name: Identifier) -> Field:
@@ -415,8 +471,10 @@ class DefinitionParser(IdentityParser):
             key_name(table.name, draft.declared): ([(each,) for each in draft.declared.primary_key], True)
         }
         found |= {each.name: ([*map(path_of, each.fields)], each.unique) for each in table.indexes}
-        if found.get(name) != ([(each,) for each in columns], is_unique):
-            wanted = f"{'unique' if is_unique else 'plain'} index on {table.name} ({', '.join(columns)})"
+        found = {table.sql.index_label(each): value for each, value in found.items()}
+        stored = {label: each.name for label, each in draft.columns.items()}
+        if found.get(name) != ([(stored.get(each),) for each in columns], is_unique):
+            wanted = f"{'unique' if is_unique else 'plain'} index on {table.label} ({', '.join(columns)})"
             self.warnings.append(ignored(f"relation {name!r}", f"it is not a {wanted}"))
 
     def _indexed(self, draft: TableDraft) -> Identifier:
@@ -434,30 +492,28 @@ class DefinitionParser(IdentityParser):
     def _drop_indexes(self) -> list[Step]:
         self.take("CONCURRENTLY")
         is_optional = self.take_all("IF", "EXISTS")
-        steps: list[Step] = []
+        drafts: dict[str, TableDraft] = {}
         for name in dict.fromkeys(self.listed(self.table_name)):
-            found = [
-                each.name
-                for each in self._tables.values()
-                for index in each.indexes
-                if index.name == name.text
-            ]
+            named = relations_named(self._tables, name.text)
+            found = [each for each in named if each.kind == "index"]
             if len(found) > 1:
                 raise self.error("42P09", f'several tables have an index "{name.text}"', name.at)
-            for table in self._tables.values():
-                if name.text in constraint_indexes(table) and found in ([], [table.name]):
+            for each in found or named:
+                if each.is_constraint:
+                    table = each.table.label
                     message = (
-                        f"cannot drop index {name.text} because constraint {name.text} on table {table.name} "
-                        f'requires it: use ALTER TABLE "{table.name}" DROP CONSTRAINT "{name.text}"'
+                        f"cannot drop index {name.text} because constraint {name.text} on table {table} "
+                        f'requires it: use ALTER TABLE "{table}" DROP CONSTRAINT "{name.text}"'
                     )
                     raise self.error("2BP01", message, name.at)
-            if not found and name.text in relations_of(self._tables):
+            if not found and named:
                 raise self.error("42809", f'"{name.text}" is not an index', name.at)
             if not found and not is_optional:
                 raise self.error("42704", f'index "{name.text}" does not exist', name.at)
-            steps += [DropIndex(each, name.text) for each in found]
+            for each in found:
+                drafts.setdefault(each.table.name, TableDraft(each.table, self._tables)).drop_index(each.name)
         self.take("RESTRICT", "CASCADE")
-        return steps
+        return [step for each in drafts.values() for step in each.alteration()]
 
 
 class _AnyTable(TableDraft):

@@ -10,6 +10,7 @@ from stele.query.postgres.sqlstates import Failed
 from stele.query.values.model import Value
 from stele.rules.declaration import Declaration, Field
 from stele.rules.field_notes import Identity
+from stele.rules.sql import Sql
 
 MAXIMA = {"int2": 2**15 - 1, "int4": 2**31 - 1, "int8": 2**63 - 1}
 
@@ -35,8 +36,9 @@ def has_identity(declaration: Declaration | None) -> bool:
     return declaration is not None and any(each.notes.identity for each in declaration.fields)
 
 
-def sequence_name(table: str, column: str) -> str:
-    return f"{table}_{column}_seq"
+def sequence_name(table: str, column: str, sql: Sql | None = None) -> str:
+    """The name of a column's sequence, from the table's stored names and properties."""
+    return (sql and sql.column(column).sequence) or f"{table}_{column}_seq"
 
 
 def next_numbers(table: str, column: str, count: int, context: RunContext) -> Sequence[int]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import zip_longest
+
+from msgspec import structs
 
 from stele.query.errors import suggestion
 from stele.query.postgres import casts, functions, mirrors, operators, syntax
@@ -47,6 +49,8 @@ from stele.query.values.names import fold
 from stele.query.values.routines import Routine
 from stele.query.values.static_types import CHANGE
 from stele.rules.declaration import UNFIT, Declaration, Field
+from stele.rules.labels import columns_by_label
+from stele.rules.table import TableEntry
 
 SERIES_LENGTH_MAX = 1_000_000
 
@@ -62,11 +66,12 @@ class SourceAnalyzer(ExpressionAnalyzer):
         text: str,
         parameter_types: Sequence[str | None],
         tables: Sequence[Table],
-        former: Mapping[str, Declaration | None],
+        former: Mapping[str, TableEntry | None] | None,
     ) -> None:
         """Prepare to analyze the statement `text`, which may use `tables`.
 
-        `former` has the declarations of historical table states, by their names in the plan.
+        `former` has the entries of historical table states, by their names in the plan. It is None while
+        these states are still to be found.
         """
         super().__init__(text, parameter_types)
         active = {each.name: each for each in tables if not each.is_dropped}
@@ -75,7 +80,12 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self.schemas = {name: active[name] for name in (*self.tables, *self.writable)}
         """The active tables that the statement may read or write."""
         self.dropped = [each.name for each in tables if each.may_read and each.is_dropped]
-        self.declarations = {**{each.name: each.declaration for each in tables}, **former}
+        readable = [each for each in tables if each.may_read]
+        self._present = {each.label: each.entry for each in readable if not each.is_dropped}
+        self._last = {each.label: each.entry for each in readable if each.is_dropped} | self._present
+        self._former = former
+        self.declarations = {each.name: each.declaration for each in tables}
+        self.declarations |= {name: each and each.declaration for name, each in (former or {}).items()}
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
         """Maps each table column's typed expression to the raw document field that the expression reads."""
@@ -127,8 +137,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
                 self.grow(named.size, node)
                 return self.derived(named.relation, node.alias or syntax.Alias(name.text))
             case syntax.Table():
-                self._check_readable(node.name, self.tables)
-                return self.table(node.name, node.alias)
+                return self.table(self._readable(node.name, self._present), node.name.at, node.alias)
         raise TypeError(f"FROM cannot have {type(node).__name__}")
 
     def derived(self, relation: Relation, alias: syntax.Alias) -> tuple[tree.Source, Namespace]:
@@ -138,10 +147,11 @@ class SourceAnalyzer(ExpressionAnalyzer):
 
     # Tables.
 
-    def _check_readable(self, name: syntax.Identifier, tables: Collection[str]) -> None:
+    def _readable(self, name: syntax.Identifier, tables: Mapping[str, TableEntry]) -> TableEntry:
+        """Find a table among `tables`, which are by label."""
         if name.text in tables:
-            return
-        if name.text in self.writable:
+            return tables[name.text]
+        if any(each.label == name.text for each in self.schemas.values()):
             raise Invalid("42501", f"permission denied for table {name.text}", name.at)
         if is_lacking(name.text):
             raise unsupported(f"{name.text} of the system catalogue", name.at)
@@ -149,16 +159,17 @@ class SourceAnalyzer(ExpressionAnalyzer):
         hint = others[0] if others else suggestion(name.text, tables)
         raise Invalid("42P01", f'relation "{name.text}" does not exist{hint}', name.at)
 
-    def table(self, name: syntax.Identifier, alias: syntax.Alias | None) -> tuple[tree.Source, Namespace]:
+    def table(self, entry: TableEntry, at: int, alias: syntax.Alias | None) -> tuple[tree.Source, Namespace]:
         """Build an existing table's source and columns: its declared fields, or else `key` and `data`."""
-        alias = alias or syntax.Alias(name.text)
-        declaration = self.declarations.get(name.text) or Declaration()
-        source = self.source(exact(name.text, name.at), alias.name, has_key=not declaration.fields)
+        alias = alias or syntax.Alias(entry.label)
+        declaration = entry.declaration or Declaration()
+        source = self.source(exact(entry.name, at), alias.name, has_key=not declaration.fields)
         if source.key is not None:
             key = replace(source.key, scoped=True)
             columns = [Column("key", Typed(key, TEXT)), Column("data", self._column(read(source), JSONB))]
             return source, _entry(source, alias, columns, (key,))
-        columns = [Column(each.name, self._declared(source, each)) for each in declaration.fields]
+        fields = columns_by_label(declaration, entry.sql)
+        columns = [Column(label, self._declared(source, each)) for label, each in fields.items()]
         return source, _entry(
             source, alias, columns, [read(source, each) for each in declaration.primary_key]
         )
@@ -177,8 +188,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
     def note_past(self, node: syntax.PastTable) -> None:
         """Analyze an AS OF, history() or changes() source, and add it to `past_tables`."""
         is_changes = node.kind == "CHANGES"
-        if not is_changes:
-            self._check_readable(node.name, (*self.tables, *self.dropped))
+        table = None if is_changes else self._past_table(node)
         moments = []
         for each in self.each(node.moments, Scope().within("a moment")):
             is_seq = node.kind == "SEQ" or (
@@ -189,7 +199,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         if any(map(tree.has_query, moments)):
             raise unsupported("a subquery in a moment", node.at)
         self.past_tables[node.text] = tree.PastTable(
-            None if is_changes else exact(node.name.text, node.at),
+            table,
             tuple(moments),
             is_history=node.kind == "HISTORY",
             is_changes=is_changes,
@@ -197,11 +207,27 @@ class SourceAnalyzer(ExpressionAnalyzer):
             at=node.at,
         )
 
+    def _past_table(self, node: syntax.PastTable) -> tree.Node:
+        """The stored name of a historical source's table. AS OF uses the labels of its block."""
+        if node.kind not in ("SEQ", "TIME"):
+            return exact(self._readable(node.name, self._last).name, node.at)
+        if self._former is None:  # The node looks the label up at that block.
+            return tree.Literal_(node.name.text, at=node.at)
+        then = self._former.get(node.text)
+        if then is not None and then.label == node.name.text:
+            return exact(then.name, node.at)
+        name = self._readable(node.name, self._last).name
+        if then is not None or name != node.name.text:
+            message = f'relation "{node.name.text}" does not exist at that moment: use the name it had then'
+            raise Invalid("42P01", message, node.at)
+        return exact(name, node.at)  # The read says why the table has no such state.
+
     def _past(self, node: syntax.PastTable) -> tuple[From, Namespace]:
         self.note_past(node)
         alias = node.alias or syntax.Alias(node.name.text)
+        entry = (self._former or {}).get(node.text) or TableEntry(node.text, "active")
         if node.kind not in ("HISTORY", "CHANGES"):
-            return self.table(syntax.Identifier(node.text, at=node.at), alias)
+            return self.table(structs.replace(entry, name=node.text), node.at, alias)
         source = self.source(exact(node.text, node.at), alias.name)
         if node.kind == "CHANGES":
             columns = [
@@ -209,14 +235,14 @@ class SourceAnalyzer(ExpressionAnalyzer):
                 for name, each in CHANGE.fields.items()
             ]
             return source, _entry(source, alias, columns)
-        fields = (self.declarations.get(node.text) or Declaration()).fields
+        fields = columns_by_label(entry.declaration, entry.sql)
         members = {
             "blockAddress": {},
             "hash": {},
             "metadata": {
                 fold(name): Typed(read(source, "metadata", name), type_) for name, type_ in _METADATA.items()
             },
-            "data": {fold(each.name): _of_revision(source, each) for each in fields},
+            "data": {fold(label): _of_revision(source, each) for label, each in fields.items()},
         }
         columns = [
             Column(name, self._column(read(source, name), TEXT if name == "hash" else JSONB), parts)

@@ -32,7 +32,7 @@ from stele.query.syntax import tree
 from stele.query.syntax.schema import Index, Table
 from stele.query.values.model import Value
 from stele.query.values.names import words
-from stele.rules.declaration import Declaration
+from stele.rules.table import TableEntry
 
 Texts = Sequence[str | None]
 _Readers = Sequence[Callable[[str], Value]]
@@ -97,11 +97,11 @@ def plan(
     *,
     parameter_types: Sequence[str | None] = (),
     time_zone: str = "UTC",
-    former: Mapping[str, Declaration | None] | None = None,
+    former: Mapping[str, TableEntry | None] | None = None,
 ) -> PostgresPlan:
     """Plan a statement in PostgreSQL's dialect.
 
-    A None in `parameter_types` is inferred. `former` has the declarations of the `past_sources`.
+    A None in `parameter_types` is inferred. `former` has the entries of the `past_sources`.
     """
     analyzer = QueryAnalyzer(text, parameter_types, tables, former or {})
     with zones.planning_in(time_zone):
@@ -112,7 +112,7 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
     text, tables, writable = analyzer.text, analyzer.tables, analyzer.writable
     parser = _parser(text)
     if parser.next_is(*_DEFINING):
-        steps, tag = definition(text, analyzer.schemas.values())
+        steps, tag = definition(text, analyzer.schemas.values(), analyzer.declarations)
         made = PostgresPlan(0, _no_rows, schema_change=steps, command=tag)
         return _described(made, (), analyzer, _planner(analyzer, {}))
     is_explained = parser.next_is("EXPLAIN")
@@ -150,7 +150,7 @@ def past_sources(
     parser = _parser(text)
     if not parser.next_is(*_DEFINING):
         _statement(parser)
-    analyzer = QueryAnalyzer(text, parameter_types, [each for each in tables if each.may_read], {})
+    analyzer = QueryAnalyzer(text, parameter_types, [each for each in tables if each.may_read], None)
     with zones.planning_in(time_zone):
         for each in parser.past_tables.values():
             analyzer.note_past(each)

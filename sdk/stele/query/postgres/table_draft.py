@@ -16,7 +16,8 @@ from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import MAXIMA, sequence_name, with_identity
-from stele.query.postgres.key_names import NO_ACTIONS, key_name, unique_names
+from stele.query.postgres.key_names import NO_ACTIONS, key_name
+from stele.query.postgres.relations import Tables, exists, relations_of, table_named
 from stele.query.postgres.schema_steps import (
     ABSENT,
     EMPTY,
@@ -38,53 +39,21 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.field_notes import Actions, Identity, NoteName
 from stele.rules.keys import key_fields
+from stele.rules.labels import columns_by_label, free_name
 from stele.rules.redeclaration import dropped_columns, pruned, with_dropped
 from stele.rules.references import References, references_of
-
-Tables = Mapping[str, Table]
-"""The tables that are visible to the client who sent the statement, by name."""
+from stele.rules.sql import NO_SQL
+from stele.rules.table import TableEntry
 
 _SAME_VALUES = (INTEGERS, ("text", "varchar"), ("timestamp", "timestamptz"), ("bpchar",))
 """A column can change among these types without a new revision of its rows."""
 
 
-def relations_of(tables: Tables) -> set[str]:
-    """The names of tables, indexes and sequences, which share one namespace."""
-    indexes = [index.name for each in tables.values() for index in each.indexes]
-    keys = [
-        key_name(name, each.declaration)
-        for name, each in tables.items()
-        if each.declaration and each.declaration.primary_key
-    ]
-    sequences = [
-        sequence_name(name, field.name)
-        for name, each in tables.items()
-        for field in (each.declaration or Declaration()).fields
-        if field.notes.identity
-    ]
-    return {*tables, *indexes, *keys, *sequences}
-
-
-def constraint_indexes(table: Table) -> set[str]:
-    """The names of the indexes that belong to the primary key or to a unique constraint."""
-    declared = table.declaration or Declaration()
-    found = unique_names(declared) & {each.name for each in table.indexes if each.unique}
-    return found | {key_name(table.name, declared)} if declared.primary_key else found
-
-
-def table_named(tables: Tables, name: Identifier) -> Table:
-    """Look up a table. Raises Invalid if it does not exist."""
-    if name.text not in tables:
-        raise Invalid("42P01", f'relation "{name.text}" does not exist', name.at)
-    return tables[name.text]
-
-
-def exists(name: Identifier) -> Invalid:
-    return Invalid("42P07", f'relation "{name.text}" already exists', name.at)
-
-
 class TableDraft:
-    """Collects one statement's changes to a table, and turns them into steps. Methods raise Invalid."""
+    """Collects one statement's changes to a table, and turns them into steps. Methods raise Invalid.
+
+    An `Identifier` is a label (stele.rules.labels), and a text is a stored name.
+    """
 
     def __init__(self, table: Table, tables: Tables) -> None:
         self.table = table
@@ -92,7 +61,7 @@ class TableDraft:
         self.sql = table.sql
         self.write_once: bool | None = None
         self._tables = tables
-        self._relations = relations_of(tables) | {table.name}
+        self._relations = relations_of(tables) | {table.label}
         self._created: list[CreateIndex] = []
         self._dropped: list[str] = []
         self._restarts: list[Restart] = []
@@ -102,33 +71,54 @@ class TableDraft:
     def change(self, **members: Any) -> None:
         self.declared = replace(self.declared, **members)
 
+    @property
+    def label(self) -> str:
+        return self.sql.label or self.table.name
+
+    def label_column(self, name: str, label: str) -> None:
+        self.sql = self.sql.with_column(name, label="" if label == name else label)
+
+    def label_index(self, name: str, label: str) -> None:
+        self.sql = self.sql.with_index(name, label="" if label == name else label)
+
+    def name_sequence(self, column: str, name: str) -> None:
+        is_usual = name == sequence_name(self.table.name, column)
+        self.sql = self.sql.with_column(column, sequence="" if is_usual else name)
+
     # Columns.
 
+    @property
+    def columns(self) -> dict[str, Field]:
+        """The columns by label."""
+        return columns_by_label(self.declared, self.sql)
+
     def has(self, name: Identifier) -> bool:
-        return any(each.name == name.text for each in self.declared.fields)
+        return name.text in self.columns
 
     def column(self, name: Identifier) -> Field:
-        for each in self.declared.fields:
-            if each.name == name.text:
-                return each
-        raise Invalid(
-            "42703", f'column "{name.text}" of relation "{self.table.name}" does not exist', name.at
-        )
+        if (found := self.columns.get(name.text)) is None:
+            raise self._wrong_column("42703", name, "does not exist")
+        return found
 
     def column_type(self, name: Identifier) -> str:
         return of_field(self.column(name)).name
 
     def add_column(self, name: Identifier, field: Field) -> None:
+        stored = self.free_column(name)
+        self.label_column(stored, name.text)
+        self.change(fields=(*self.declared.fields, _checked(replace(field, name=stored), name.at)))
+
+    def free_column(self, name: Identifier) -> str:
+        """The stored name for a new label: one under which no row can have another column's value."""
         if self.has(name):
-            raise Invalid(
-                "42701", f'column "{name.text}" of relation "{self.table.name}" already exists', name.at
-            )
-        if name.text in self._former_columns():
-            raise unsupported("dropping and adding a column in one statement", name.at)
-        self.change(fields=(*self.declared.fields, _checked(replace(field, name=name.text), name.at)))
+            raise self._wrong_column("42701", name, "already exists")
+        declared = [each.name for each in self.declared.fields]
+        return free_name(
+            name.text, [*declared, *self._former_columns(), *dropped_columns(self.table.declaration)]
+        )
 
     def change_column(self, name: Identifier, new: Field) -> None:
-        if name.text in self.declared.primary_key and not new.not_null:
+        if new.name in self.declared.primary_key and not new.not_null:
             raise Invalid("42P16", f'column "{name.text}" is in a primary key', name.at)
         if self.is_identity(name) and not new.not_null:
             raise self._wrong_column("42601", name, "is an identity column")
@@ -141,7 +131,7 @@ class TableDraft:
         self.change_column(name, as_defined(with_identity(self.column(name), None).with_default(expression)))
 
     def _wrong_column(self, sqlstate: str, name: Identifier, fact: str) -> Invalid:
-        return Invalid(sqlstate, f'column "{name.text}" of relation "{self.table.name}" {fact}', name.at)
+        return Invalid(sqlstate, f'column "{name.text}" of relation "{self.label}" {fact}', name.at)
 
     def _put(self, new: Field) -> None:
         self.change(fields=tuple([new if each.name == new.name else each for each in self.declared.fields]))
@@ -188,25 +178,26 @@ class TableDraft:
         if not identity.least <= number <= identity.most:
             message = f"RESTART value must lie between {identity.least} and {identity.most}"
             raise Invalid(INVALID_ARGUMENT, message, name.at)
-        self._restarts.append(Restart(self.table.name, name.text, number))
+        self._restarts.append(Restart(self.table.name, self.column(name).name, number))
 
     def drop_column(self, name: Identifier) -> None:
         """Drop a column with its constraints and indexes. Each row keeps its value until its next write."""
         field, declared = self.column(name), self.declared
-        if name.text in declared.primary_key or len(declared.fields) == 1:
+        if field.name in declared.primary_key or len(declared.fields) == 1:
             raise unsupported("dropping the only column, or a column of the primary key,", name.at)
         self.change(
             fields=tuple([each for each in declared.fields if each is not field]),
-            checks=tuple([each for each in declared.checks if name.text not in columns_of(each.condition)]),
+            checks=tuple([each for each in declared.checks if field.name not in columns_of(each.condition)]),
             references=tuple(
-                [each for each in declared.references if all(path[0] != name.text for path in each.fields)]
+                [each for each in declared.references if all(path[0] != field.name for path in each.fields)]
             ),
         )
         self.declared = pruned(self.declared)
+        self.sql = self.sql.with_column(field.name, label="", sequence="")
         for index in self.table.indexes:
             paths = [*index.fields, *filter(None, [index.sum])]
-            if any(folded(path_of(each)[0]) == folded(name.text) for each in paths):
-                self._dropped.append(index.name)
+            if any(folded(path_of(each)[0]) == folded(field.name) for each in paths):
+                self.drop_index(index.name)
 
     def _former_columns(self) -> list[str]:
         return [each.name for each in (self.table.declaration or Declaration()).fields]
@@ -223,7 +214,7 @@ class TableDraft:
     # Constraints and indexes.
 
     def _free_name(self, columns: Iterable[str], suffix: str, taken: Collection[str]) -> str:
-        stem = "_".join([self.table.name, *columns])
+        stem = "_".join([self.label, *columns])
         names = (f"_{suffix}{number or ''}" for number in count())
         return next(name for end in names if (name := stem[: NAME_LENGTH_MAX - len(end)] + end) not in taken)
 
@@ -232,12 +223,14 @@ class TableDraft:
             each.name for each in self.declared.references
         }
         if name is not None and name.text in taken:
-            message = f'constraint "{name.text}" for relation "{self.table.name}" already exists'
+            message = f'constraint "{name.text}" for relation "{self.label}" already exists'
             raise Invalid("42710", message, name.at)
-        return self._free_name(columns, suffix, taken) if name is None else name.text
+        return (
+            self._free_name(map(self.sql.column_label, columns), suffix, taken) if name is None else name.text
+        )
 
     def add_check(self, name: Identifier | None, node: syntax.Node, warn: Callable[[str], None]) -> None:
-        condition = condition_of(node, self.table.name, self.declared.fields)
+        condition = condition_of(node, self.label, self.columns)
         columns = columns_of(condition)
         check = Check(self._constraint_name(name, columns if len(columns) == 1 else (), "check"), condition)
         for each in (self.table.declaration or Declaration()).checks:
@@ -247,19 +240,29 @@ class TableDraft:
 
     def add_primary_key(self, name: Identifier | None, columns: Sequence[Identifier]) -> None:
         if self.declared.primary_key:
-            message = f'multiple primary keys for table "{self.table.name}" are not allowed'
+            message = f'multiple primary keys for table "{self.label}" are not allowed'
             raise Invalid("42P16", message, columns[0].at)
         self.change(primary_key=self._listed(columns))
         for each in columns:
             self.change_column(each, replace(self.column(each), not_null=True))
         if name is not None and name.text in self._relations:
             raise exists(name)
-        self._name_key("" if name is None or name.text == key_name(self.table.name, None) else name.text)
-        self._relations.add(key_name(self.table.name, self.declared))
+        label = self._free_name((), "pkey", self._relations) if name is None else name.text
+        stored = self._new_index(label, [each.name for each in self.table.indexes])
+        note = "" if stored == key_name(self.table.name, None) else stored
+        self._put(self.column(columns[0]).with_note("key", note))
 
-    def _name_key(self, name: str) -> None:
-        first = Identifier(self.declared.primary_key[0])
-        self._put(self.column(first).with_note("key", name))
+    def _new_index(self, label: str, taken: Collection[str]) -> str:
+        """Take a label for an index or the primary key, and return its stored name."""
+        stored = free_name(label, taken) if label in taken else label
+        self.label_index(stored, label)
+        self._relations.add(label)
+        return stored
+
+    def drop_index(self, name: str) -> None:
+        self._dropped.append(name)
+        self._relations.discard(self.sql.index_label(name))
+        self.label_index(name, name)
 
     def add_reference(
         self,
@@ -272,9 +275,9 @@ class TableDraft:
         is_deferred: bool = False,
     ) -> None:
         own = self._listed(columns)
-        is_self = target.text == self.table.name
-        wanted = key_fields(self.declared if is_self else table_named(self._tables, target).declaration)
-        names = [each.name for each in wanted]
+        parent = self.entry if target.text == self.label else table_named(self._tables, target).entry
+        wanted = key_fields(parent.declaration)
+        names = [(parent.sql or NO_SQL).column_label(each.name) for each in wanted]
         if len(own) != len(wanted) or [each.text for each in key] not in ([], names):
             message = (
                 f'a foreign key must reference the whole primary key of table "{target.text}", in its order'
@@ -286,7 +289,7 @@ class TableDraft:
                     WRONG_TYPE, f"a column of type {given} cannot reference one of {needed}", column.at
                 )
         made = Reference(
-            self._constraint_name(name, own, "fkey"), tuple([(each,) for each in own]), target.text
+            self._constraint_name(name, own, "fkey"), tuple([(each,) for each in own]), parent.name
         )
         self.declared = replace(pruned(self.declared), references=(*self.declared.references, made))
         if is_deferred:
@@ -307,11 +310,16 @@ class TableDraft:
         if name is not None and name.text in self._relations:
             raise exists(name)
         suffix = "key" if is_constraint else "idx"
-        words = [re.sub(r"[^A-Za-z0-9_-]", "_", each) for each in names]  # Indexes have stricter names.
-        text = self._free_name(words, suffix, self._relations) if name is None else name.text
+        words = [
+            re.sub(r"[^A-Za-z0-9_-]", "_", each.text) for each in columns
+        ]  # Indexes have stricter names.
+        label = self._free_name(words, suffix, self._relations) if name is None else name.text
+        taken = [each.name for each in self.table.indexes if each.name not in self._dropped]
+        taken += [each.name for each in self._created]
+        taken += [key_name(self.table.name, self.declared)] if self.declared.primary_key else []
+        text = self._new_index(label, taken)
         if is_constraint:
             self._unique[text] = names[0]
-        self._relations.add(text)
         self._created.append(CreateIndex(self.table.name, text, tuple(map(quoted, names)), unique))
 
     def drop_constraint(self, name: Identifier, is_optional: bool) -> None:
@@ -320,17 +328,34 @@ class TableDraft:
             checks=tuple([each for each in before.checks if each.name != name.text]),
             references=tuple([each for each in before.references if each.name != name.text]),
         )
-        if before.primary_key and name.text == key_name(self.table.name, before):
+        key, label_of = key_name(self.table.name, before), self.table.sql.index_label
+        if before.primary_key and name.text == label_of(key):
             self.change(primary_key=())
+            self.label_index(key, key)
             self._relations.discard(name.text)
-        if any(each.unique and each.name == name.text for each in self.table.indexes):
-            self._dropped.append(name.text)
+        if found := [each for each in self.table.indexes if each.unique and label_of(each.name) == name.text]:
+            self.drop_index(found[0].name)
         elif self.declared == before and not is_optional:
-            message = f'constraint "{name.text}" of relation "{self.table.name}" does not exist'
+            message = f'constraint "{name.text}" of relation "{self.label}" does not exist'
             raise Invalid("42704", message, name.at)
         self.declared = pruned(self.declared)
 
     # The result.
+
+    @property
+    def entry(self) -> TableEntry:
+        return replace(self.table.entry, declaration=self.declared, sql=self.sql.stored)
+
+    def _name_sequences(self) -> None:
+        """Name the sequences of new serial and identity columns after the labels, as PostgreSQL does."""
+        known = {
+            each.name for each in (self.table.declaration or Declaration()).fields if each.notes.identity
+        }
+        for label, each in self.columns.items():
+            if each.notes.identity and each.name not in known:
+                name = sequence_name(self.label, label)
+                name = self._free_name([label], "seq", self._relations) if name in self._relations else name
+                self.name_sequence(each.name, name)
 
     def lacking_indexes(self, table: Table) -> list[str]:
         """The new unique constraints for which an existing table has no index."""
@@ -343,6 +368,7 @@ class TableDraft:
         self._relations.clear()
 
     def creation(self, is_optional: bool) -> list[Step]:
+        self._name_sequences()
         self.declared = _noted(self.declared, "unique", self._unique)
         self._check(self.declared)
         table = CreateTable(
@@ -351,6 +377,7 @@ class TableDraft:
         return [table, *self._created]
 
     def alteration(self) -> list[Step]:
+        self._name_sequences()
         name, before = self.table.name, self.table.declaration
         added = [each for each in self.declared.fields if each.name not in self._former_columns()]
         steps: list[Step] = []
@@ -366,7 +393,8 @@ class TableDraft:
         steps += [DropIndex(name, each) for each in dict.fromkeys(self._dropped)]
         # Duplicates would fail the statement after its other steps.
         new = {quoted(each.name) for each in added}
-        if len(steps) + len(self._created) > 1 and any(new.isdisjoint(each.fields) for each in self._created):
+        is_compound = len(self._dropped) + len(self._created) + (self.declared != before) > 1
+        if is_compound and any(new.isdisjoint(each.fields) for each in self._created):
             raise unsupported("ADD UNIQUE together with other changes")
         if self._restarts and len(steps) + len(self._created) + len(self._restarts) > 1:
             raise unsupported("RESTART together with other changes")
@@ -402,8 +430,7 @@ class TableDraft:
         try:
             rules_of(declaration)
             if is_stored:
-                entry = replace(self.table.entry, declaration=declaration, sql=self.sql.stored)
-                References(entries, is_whole=False).check_entry(entry)
+                References(entries, is_whole=False).check_entry(replace(self.entry, declaration=declaration))
         except RuleBroken as error:
             raise Invalid(NOT_SUPPORTED, str(error)) from None
 

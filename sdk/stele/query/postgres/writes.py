@@ -15,10 +15,10 @@ from stele.query.postgres.conflicts import Insertion
 from stele.query.postgres.constraints import Constraints, Unique
 from stele.query.postgres.identity import next_numbers
 from stele.query.postgres.queries import QueryAnalyzer
+from stele.query.postgres.relations import table_named
 from stele.query.postgres.scopes import Column, Namespace, Relation, Scope, exact, read, result_columns
 from stele.query.postgres.sqlstates import WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
-from stele.query.postgres.table_draft import table_named
 from stele.query.postgres.types import Typed, of_field
 from stele.query.postgres.write_parser import Assignment, Insert, OnConflict, Update, Write
 from stele.query.syntax import tree
@@ -26,6 +26,7 @@ from stele.query.syntax.schema import Table
 from stele.query.values.model import Value
 from stele.query.values.routines import Routine
 from stele.rules.declaration import Field
+from stele.rules.labels import columns_by_label
 
 _GENERATED_ALWAYS = "428C9"
 _KEY_AND_DATA = (Field("STRING", "key"), Field("OBJECT", "data"))
@@ -46,26 +47,27 @@ class _WriteAnalyzer:
         self._is_declared = bool(table.declaration and table.declaration.fields)
         declared = table.declaration.fields if table.declaration else ()
         self._fields = {each.name: each for each in declared or _KEY_AND_DATA}
+        self._labelled = columns_by_label(table.declaration, table.sql) or self._fields
         self._identities = {each.name: found for each in declared if (found := each.notes.identity)}
         self._constraints = Constraints(table, tables.values())
         self._related = tuple(map(exact, self._constraints.related))
         self._outer = analyzer.with_queries(node.named, Scope())
-        self._source, self._own = analyzer.table(node.table.name, node.table.alias)
+        self._source, self._own = analyzer.table(table.entry, node.table.at, node.table.alias)
 
     def _require(self, is_permitted: bool) -> None:
         if not is_permitted:
-            raise Invalid("42501", f"permission denied for table {self._table.name}", self._node.table.at)
+            raise Invalid("42501", f"permission denied for table {self._table.label}", self._node.table.at)
 
     def _columns(self, names: Sequence[Identifier], twice: str) -> list[Field]:
         """Resolve target columns to fields. `twice` is the SQLSTATE for a repeated name."""
         found: dict[str, Field] = {}
         for each in names:
-            if each.text not in self._fields:
-                message = f'column "{each.text}" of relation "{self._table.name}" does not exist'
+            if each.text not in self._labelled:
+                message = f'column "{each.text}" of relation "{self._table.label}" does not exist'
                 raise Invalid("42703", message, each.at)
             if each.text in found:
                 raise Invalid(twice, f'column "{each.text}" specified more than once', each.at)
-            found[each.text] = self._fields[each.text]
+            found[each.text] = self._labelled[each.text]
         return [*found.values()]
 
     def _stored(self, value: Typed | None, field: Field) -> tree.Node:
@@ -79,9 +81,8 @@ class _WriteAnalyzer:
         except Invalid as error:
             if error.sqlstate not in (WRONG_TYPE, "42846"):
                 raise
-            message = (
-                f'column "{field.name}" is of type {of_field(field)} but expression is of type {given.type}'
-            )
+            label = self._table.sql.column_label(field.name)
+            message = f'column "{label}" is of type {of_field(field)} but expression is of type {given.type}'
             raise Invalid(WRONG_TYPE, message, error.at) from None
 
     def _value(self, node: syntax.Node | None, scope: Scope) -> Typed | None:
@@ -100,7 +101,7 @@ class _WriteAnalyzer:
 
     def insert(self, node: Insert) -> Relation:
         rows, conflict = self._rows(node), node.on_conflict
-        excluded, proposed = self._analyzer.table(node.table.name, syntax.Alias("excluded"))
+        excluded, proposed = self._analyzer.table(self._table.entry, node.table.at, syntax.Alias("excluded"))
         insertion = Insertion(self._constraints)
         updated: tree.Node = tree.Literal_(None)
         if conflict is not None:
@@ -158,8 +159,8 @@ class _WriteAnalyzer:
         kind = self._identities[column].kind
         if given is not None and kind == "always" and not node.overriding:
             message = (
-                f'cannot insert a non-DEFAULT value into column "{column}", which is GENERATED ALWAYS: use '
-                "OVERRIDING SYSTEM VALUE"
+                f'cannot insert a non-DEFAULT value into column "{self._table.sql.column_label(column)}", '
+                "which is GENERATED ALWAYS: use OVERRIDING SYSTEM VALUE"
             )
             raise Invalid(_GENERATED_ALWAYS, message)
         return given is None or (node.overriding == "USER" and kind != "serial")
@@ -167,9 +168,11 @@ class _WriteAnalyzer:
     def _arbiters(self, node: OnConflict) -> list[Unique]:
         found = self._constraints.uniques
         if node.constraint is not None:
-            found = [each for each in found if each.name == node.constraint.text]
+            found = [each for each in found if self._table.sql.index_label(each.name) == node.constraint.text]
             if not found:
-                message = f'constraint "{node.constraint.text}" for table "{self._table.name}" does not exist'
+                message = (
+                    f'constraint "{node.constraint.text}" for table "{self._table.label}" does not exist'
+                )
                 raise Invalid("42704", message, node.constraint.at)
         elif node.columns:
             named = {each.name for each in self._columns([*dict.fromkeys(node.columns)], "42701")}
@@ -199,7 +202,8 @@ class _WriteAnalyzer:
         where = node.where and self._analyzer.condition(node.where, scope.within("WHERE"), "WHERE")
         where = where and mirrors.indexable(where)
         returning, columns = self._returning(scope)
-        check = partial(self._constraints.checked, columns={name.text for name, _ in node.assignments})
+        assigned_fields = self._columns([name for name, _ in node.assignments], "42601")
+        check = partial(self._constraints.checked, columns={each.name for each in assigned_fields})
         common: dict[str, Any] = {"where": where, "returning": returning, "others": others, "check": check}
         if not node.assignments:
             return Relation(CheckedDelete(self._source, **common, related=self._related, at=node.at), columns)
@@ -217,7 +221,8 @@ class _WriteAnalyzer:
         names = [each.name for each in fields]
         for name, value in zip(names, given, strict=True):
             if value is not None and name in self._identities and self._identities[name].kind == "always":
-                raise Invalid(_GENERATED_ALWAYS, f'column "{name}" can only be updated to DEFAULT')
+                label = self._table.sql.column_label(name)
+                raise Invalid(_GENERATED_ALWAYS, f'column "{label}" can only be updated to DEFAULT')
         if self._is_declared:
             return tree.Call.of(
                 Routine(f"SET {', '.join(names)}", partial(_with_fields, names), "all"),

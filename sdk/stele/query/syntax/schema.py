@@ -85,6 +85,10 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
         return self.entry.name
 
     @property
+    def label(self) -> str:
+        return self.entry.label
+
+    @property
     def declaration(self) -> Declaration | None:
         return self.entry.declaration
 
