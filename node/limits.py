@@ -11,7 +11,10 @@ DOCUMENT_SIZE_BYTES_MAX = 1 << 20
 """The largest canonical document; also the largest single-document request body."""
 
 TRANSACTION_SIZE_BYTES_MAX = 4 << 20
-"""The largest body of POST …/transactions, and the largest command."""
+"""The largest body of POST …/transactions, and the most bytes of an open transaction's writes and statements.
+
+node/ledger/transaction_size.py relates it to the other limits of a transaction.
+"""
 
 SAVEPOINTS_MAX = 1_000
 SAVEPOINTS_SIZE_BYTES_MAX = 2 * TRANSACTION_SIZE_BYTES_MAX
@@ -61,8 +64,11 @@ COMMIT_DELAY_S = 0.008
 
 PENDING_COMMANDS_MAX = 8_192
 
-COMMAND_SIZE_BYTES_MAX = 6 << 20
-"""The largest encoded command. It fits the largest transaction with the salts of its operations."""
+COMMAND_SIZE_BYTES_MAX = 7 << 20
+"""The largest encoded command, and the largest total size of the commands in one Raft entry."""
+
+READ_SET_SIZE_BYTES_MAX = COMMAND_SIZE_BYTES_MAX - TRANSACTION_SIZE_BYTES_MAX - (3 << 18)
+"""The conditions of an open transaction get what its documents and their salts leave of a command."""
 
 # --- reads ------------------------------------------------------------------------------------
 

@@ -44,6 +44,15 @@ SIGNER_KEYS_CACHED: Final = 1_024
 TIMESTAMP_MAX_S: Final = 2**63 - 1
 """The largest timestamp of a cosignature, in POSIX seconds (C2SP tlog-cosignature)."""
 
+TRANSACTION_ROWS_MAX: Final = 10_000
+"""The most writes of a transaction, and the most conditions that a client can send with it.
+
+Every replica applies a transaction without a pause, which must stay well below the election timeout.
+"""
+
+TRANSACTION_ROWS_ASSURED: Final = 1_000
+"""A transaction can have this many writes whatever indexes its tables have."""
+
 BATCH_TRANSACTIONS_MAX = 1_000
 """Independent transactions in one request."""
 
