@@ -19,7 +19,7 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.index_layout import Document, is_rekeyed, key_in, layout_of
 from stele.rules.keys import check_key
-from stele.rules.references import new_targets
+from stele.rules.references import with_keys
 from stele.rules.table import TableEntry
 from storage.index.reading import IndexInfo
 from storage.journal.blocks import Journal, decode_leaf
@@ -91,10 +91,12 @@ class Validation:
         For a dropped table, `dropped` is the last view that has the table. Only its references are checked.
         """
         self._table = table = entry.name
-        self._wanted = wanted = entry.declaration
+        self._wanted = wanted = with_keys(entry)
         unproven = _unproven(before, wanted or Declaration())
-        self._entry = replace(entry, declaration=unproven)
-        self.targets = new_targets(before, wanted)
+        self._entry = replace(
+            entry, declaration=unproven, sql=entry.sql and replace(entry.sql, foreign_keys=())
+        )
+        self.targets = {each.table for each in unproven.references}
         """The tables that the new declaration adds references to.
 
         Their documents can still be deleted during validation, which then has to start again.
@@ -210,8 +212,9 @@ def _unproven(before: Declaration | None, wanted: Declaration) -> Declaration:
     if is_stricter or needed & changed:
         return wanted
     checks = [each for each in wanted.checks if each not in before.checks or _names(each) & changed]
+    known = {(each.fields, each.table) for each in before.references}
     references = [
-        each for each in wanted.references if each not in before.references or _names(each) & changed
+        each for each in wanted.references if (each.fields, each.table) not in known or _names(each) & changed
     ]
     needed = needed.union(changed, *map(_names, checks), *map(_names, references))
     fields = tuple([each for each in wanted.fields if folded(each.name) in needed])

@@ -12,11 +12,11 @@ from node.problems import Problem
 from node.query.messages import Write
 from node.service.statement_tables import tables_of
 from node.service.stored_refusals import Concealed, without_referrer
-from stele.query.postgres.key_names import delete_action
+from stele.query.postgres.key_names import properties_of
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import Declaration, Reference
 from stele.rules.errors import RuleBroken
-from stele.rules.references import references_of
+from stele.rules.references import keys_of, references_of
 from stele.rules.table import TableEntry
 from storage.view import View
 
@@ -37,12 +37,13 @@ def resolved(view: View, table: str, declaration: Declaration | None) -> Declara
 
 
 def check_targets(view: View, principal: Principal, before: Declaration | None, wanted: TableEntry) -> None:
-    """Check the foreign keys of a table that is to get the entry `wanted`.
+    """Check the foreign keys of a table that is to get the entry `wanted`. `before` is from `with_keys`.
 
     Raises Problem if a foreign key is invalid, or is new and refers to a table that `principal` may not read.
     """
-    for each in references_of(wanted.declaration):
-        if each.table != wanted.name and each not in references_of(before):
+    known = {(each.fields, each.table) for each in references_of(before)}
+    for each in keys_of(wanted):
+        if each.table != wanted.name and (each.fields, each.table) not in known:
             require(principal, "read", view.ledger, each.table)
     try:
         view.references.check_entry(wanted)
@@ -53,22 +54,27 @@ def check_targets(view: View, principal: Principal, before: Declaration | None, 
 def check_actions(transaction: Transaction, writes: Iterable[Write]) -> None:
     """Raise Problem if a transaction both deletes and writes a row whose delete has an action.
 
-    The commit refuses a delete from a referenced table. But it sees only the outcome of both writes, and
+    The commit refuses a delete from a table that a `Reference` names. But it sees only the outcome of both writes, and
     would succeed without the action, such as CASCADE.
     """
     referrers = transaction.view.references.referrers
     for each in writes:
         for entry, reference in referrers.get(each.table, ()):
-            action = delete_action(entry.declaration, reference.name)
-            if action != "NO ACTION" and transaction.reverses(each.table, each.key, each.document):
-                detail = f"ON DELETE {action} is not supported: update the row instead of deleting it"
+            if not isinstance(reference, Reference):
+                break
+            action = properties_of(entry.declaration, reference).on_delete
+            if action != "no action" and transaction.reverses(each.table, each.key, each.document):
+                detail = f"ON DELETE {action.upper()} is not supported: update the row instead of deleting it"
                 raise Problem("query-invalid", detail, sqlstate=NOT_SUPPORTED)
 
 
 def concealed(problem: Problem) -> Problem:
     """A refusal without the name of a referencing table, which the sender may not know."""
-    found = without_referrer(problem.detail)
-    return problem if found is None else Concealed(problem, *found)
+    if (found := without_referrer(problem.detail)) is None:
+        return problem
+    detail, referrer, advice = found
+    problem.detail += advice
+    return Concealed(problem, detail + advice, referrer)
 
 
 def revealed(problem: Problem, principal: Principal, ledger: str) -> Problem:

@@ -11,6 +11,7 @@ import re
 from node.problems import Problem
 from stele.query.postgres.advice import DELETES
 from stele.rules.declaration import Declaration, path_text, quoted
+from stele.rules.references import with_keys
 from storage.store import Store
 
 _TABLE = r"'(?P<table>[\w-]+)'"
@@ -19,13 +20,15 @@ _TEXTS = {
     "write-once": rf"table {_TABLE} is write-once, .*",
     "constraint-violation": rf".* in table {_TABLE}: field (?P<field>.+) references no document of .*",
 }
-_NAMING_REFERRER = (
-    re.compile(
-        r"(.*?: it cannot be deleted), because field .* of table '([\w-]+)' references the table", re.S
+_BY_FIELD = r", because field .* of table '([\w-]+)' references the table"
+_NAMING_REFERRER = {
+    re.compile(rf"(.*?: it cannot be deleted){_BY_FIELD}", re.S): f"; {DELETES}",
+    re.compile(rf"(.*?: it cannot be deleted this way){_BY_FIELD}", re.S): (
+        "; use the statement DELETE, which runs the actions of the foreign keys"
     ),
-    re.compile(r"(table '[\w-]+' cannot [a-z ]+), because table '([\w-]+)' references it: .*", re.S),
-)
-"""Match foreign key errors from `References`. Groups: what was refused, and the referencing table."""
+    re.compile(r"(table '[\w-]+' cannot [a-z ]+), because table '([\w-]+)' references it: .*", re.S): "",
+}
+"""Foreign key errors from `References`, with advice. Groups: what was refused, and the referencing table."""
 
 
 class Concealed(Problem):
@@ -37,11 +40,11 @@ class Concealed(Problem):
         self.whole, self.referrer = whole, referrer
 
 
-def without_referrer(message: str) -> tuple[str, str] | None:
-    """A refusal's message without the referencing table, and that table; None if it names none."""
-    for pattern in _NAMING_REFERRER:
+def without_referrer(message: str) -> tuple[str, str, str] | None:
+    """A refusal's message without the referencing table, that table, and advice; None if it names none."""
+    for pattern, advice in _NAMING_REFERRER.items():
         if found := pattern.fullmatch(message):
-            return f"{found[1]}, because the table is referenced", found[2]
+            return f"{found[1]}, because the table is referenced", found[2], advice
     return None
 
 
@@ -58,15 +61,15 @@ def with_names(problem: Problem, store: Store, ledger: str) -> Problem:
     if isinstance(problem, Concealed):  # A refused delete.
         whole = problem.whole
         _add_names(whole, store, ledger, {"table": problem.referrer, "field": whole.members.get("field", "")})
-        for each in (problem, whole):
-            each.detail += f"; {DELETES}"
     elif problem.slug in _TEXTS and (found := re.fullmatch(_TEXTS[problem.slug], problem.detail, re.S)):
         _add_names(problem, store, ledger, found.groupdict())
     return problem
 
 
 def _add_names(problem: Problem, store: Store, ledger: str, named: dict[str, str]) -> None:
-    declared = store.declaration(ledger, named["table"]) or Declaration()
+    state = store.machine.ledgers.get(ledger)
+    table = None if state is None else state.tables.get(named["table"])
+    declared = (table and with_keys(table.entry)) or Declaration()
     references = [
         each.name
         for each in declared.references

@@ -174,12 +174,12 @@ def _next_entry(
         case UndropTable():
             checked_seq = command.checked_seq if isinstance(command, UndropWithIndexes) else None
             restored = replace(entry, state="active", undropped_seq=state.size)
-            return _targets_changed(state, new_targets(None, entry.declaration), checked_seq) or restored
+            return _targets_changed(state, new_targets(None, entry), checked_seq) or restored
         case DeclareTable():
             declared = _declared(state, entry, command)
             if declared == entry:
                 return _UNCHANGED
-            targets = new_targets(entry.declaration, declared.declaration)
+            targets = new_targets(entry, declared)
             return (
                 _outdated(table, command) or _targets_changed(state, targets, command.checked_seq) or declared
             )

@@ -12,7 +12,7 @@ from storage import rows
 from storage.apply.transition import Transition
 from storage.commands import Operation
 from storage.ledger_state import LedgerState
-from storage.outcomes import Refused, Violated
+from storage.outcomes import Refused, Violated, located
 
 _DELETE = rows.OP_NUMBERS["delete"]
 
@@ -28,6 +28,7 @@ def violations(
     references = state.references
     referring: dict[int, Referring] = {}
     refused: set[int] = set()
+    deletes_target = False
     for index, operation in enumerate(operations):
         if index in left_out:
             continue
@@ -40,7 +41,8 @@ def violations(
                 table.entry, operation.op, operation.key, operation.payload, is_first=is_first
             )
             if operation.op == "delete":
-                references.check_delete(table.name, operation.key)
+                references.check_delete(table.name, operation.key, is_searched=state.run is not None)
+                deletes_target = deletes_target or table.name in references.referrers
         except RuleBroken as error:
             refused.add(index)
             yield index, _refusal(error)
@@ -51,7 +53,7 @@ def violations(
     if not referring:
         return
     wanted = {target[:2] for each in referring.values() for target in each.targets}
-    if not all(has_key(state, transition, *each) for each in wanted):
+    if deletes_target or not all(has_key(state, transition, *each) for each in wanted):
         kept = [each for at, each in enumerate(operations) if at not in left_out and at not in refused]
         yield from _dangling(state, transition, kept, referring)
 
@@ -71,11 +73,14 @@ def _dangling(
 ) -> Iterator[tuple[int, Refused]]:
     """Yield index and refusal of each put that refers to a missing document.
 
-    Documents that `operations` write count as present, unless their own puts are refused here.
+    The state after `operations` counts, without the puts that are refused here.
     """
-    puts = Counter([(each.table, each.key) for each in operations])  # A referenced table has no deletes.
+    puts = Counter([(each.table, each.key) for each in operations])
+    last = {(each.table, each.key): each.op for each in operations}
 
     def exists(table: str, key: str) -> bool:
+        if last.get((table, key)) == "delete":
+            return False
         return bool(puts.get((table, key))) or has_key(state, transition, table, key)
 
     needing: dict[tuple[str, str], list[int]] = {}
@@ -86,7 +91,11 @@ def _dangling(
         try:
             each.check_written(exists)
         except ConstraintViolated as error:
-            yield index, _refusal(error)
+            refused = _refusal(error)
+            if state.run is not None:
+                broken = next(key.name for table, target, key in each.targets if not exists(table, target))
+                refused = located(refused, each.entry.name, broken)
+            yield index, refused
             del referring[index]
             if not needing:
                 for at, other in referring.items():

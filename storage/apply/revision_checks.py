@@ -107,7 +107,7 @@ def check_revision(
                 table.entry, leaf.op, leaf.key, revision.payload, is_first=leaf.version == 0
             )
         if leaf.op != "put":
-            state.references.check_delete(table.name, leaf.key)
+            state.references.check_delete(table.name, leaf.key, is_searched=True)
     except ApprovalsMissing as error:
         raise BlockInvalid(f"{what}: it lacks approvals that its table required at that time") from error
     except RuleBroken as error:

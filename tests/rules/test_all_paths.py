@@ -294,7 +294,7 @@ def prepared(folder, steps, act, version=LATEST_VERSION):
         for name in CHECKS:
             patch.setattr(f"storage.apply.{name}", lambda *_, **__: None)
         for name in ("check_delete", "check_entry", "referring"):
-            patch.setattr(f"stele.rules.references.References.{name}", lambda *_: None)
+            patch.setattr(f"stele.rules.references.References.{name}", lambda *_, **__: None)
         patch.setattr("storage.apply.catalogue.is_former", lambda *_: True)
         committed(act(lax))
     return honest, lax

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Protocol
+
+from msgspec.structs import replace
 
 from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
@@ -17,14 +19,29 @@ from stele.rules.declaration import (
     quoted,
     type_text,
 )
+from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated, DeclarationInvalid, RuleBroken
 from stele.rules.keys import derived_key, key_fields, value_text
+from stele.rules.labels import check_labels
+from stele.rules.sql import ForeignKey, Sql
 from stele.rules.table import TableEntry
 
 RULE = "references"
 
-Target = tuple[str, str, Reference]
+AnyKey = Reference | ForeignKey
+"""A foreign key of either kind. A table that a `Reference` names refuses all deletes."""
+
+Target = tuple[str, str, AnyKey]
 """The table and key of a document that must exist, and the foreign key that requires it."""
+
+
+class Defined(Protocol):
+    """A table's entry, or another description of a table."""
+
+    @property
+    def declaration(self) -> Declaration | None: ...
+    @property
+    def sql(self) -> Sql | None: ...
 
 
 class Referring(NamedTuple):
@@ -65,9 +82,40 @@ def references_of(declaration: Declaration | None) -> tuple[Reference, ...]:
     return () if declaration is None else declaration.references
 
 
-def new_targets(before: Declaration | None, after: Declaration | None) -> set[str]:
-    """The tables that only `after` references."""
-    return {each.table for each in references_of(after)} - {each.table for each in references_of(before)}
+def keys_of(table: Defined | None) -> tuple[AnyKey, ...]:
+    """All foreign keys of a table."""
+    if table is None or table.declaration is None:
+        return ()
+    return table.declaration.references + (() if table.sql is None else table.sql.foreign_keys)
+
+
+def _as_reference(key: AnyKey) -> Reference:
+    return key if isinstance(key, Reference) else Reference(key.name, key.fields, key.table)
+
+
+def with_keys(table: Defined) -> Declaration | None:
+    """A table's declaration with all its foreign keys, as Stele's dialect shows and alters it."""
+    if table.declaration is None or table.sql is None or not table.sql.foreign_keys:
+        return table.declaration
+    return replace(table.declaration, references=tuple(map(_as_reference, keys_of(table))))
+
+
+def split_keys(declaration: Declaration | None, sql: Sql) -> tuple[Declaration | None, Sql]:
+    """The inverse of `with_keys`. `sql` loses the foreign keys that the declaration lacks."""
+    known = {(each.name, each.fields, folded(each.table)): each for each in sql.foreign_keys}
+    found = [
+        known.get((each.name, each.fields, folded(each.table)), each) for each in references_of(declaration)
+    ]
+    references = tuple([each for each in found if isinstance(each, Reference)])
+    kept = tuple([each for each in sql.foreign_keys if each in found])
+    return declaration and replace(declaration, references=references), replace(sql, foreign_keys=kept)
+
+
+def new_targets(before: Defined | None, after: Defined) -> set[str]:
+    """The tables in which a delete may break a foreign key that only `after` has."""
+    known = {(each.fields, each.table) for each in keys_of(before)}
+    undeletable = {each.table for each in keys_of(before) if isinstance(each, Reference)}
+    return {each.table for each in keys_of(after) if (each.fields, each.table) not in known} - undeletable
 
 
 class References:
@@ -78,26 +126,31 @@ class References:
 
         Pass `is_whole=False` if `entries` lacks some tables. Foreign keys to those tables are not checked.
         """
-        entries = [*entries]
+        self._all = entries = [*entries]
         self._entries = {each.name: each for each in entries if each.state == "active"}
-        self.keeping_keys = {each.table for entry in entries for each in references_of(entry.declaration)}
+        self.keeping_keys = {each.table for entry in entries for each in keys_of(entry)}
         """The tables that foreign keys refer to. INSERT cannot reuse the keys of their erased documents.
 
         Foreign keys of dropped tables count too, because UNDROP restores them.
         """
         self._is_whole = is_whole
-        self.referrers: dict[str, list[tuple[TableEntry, Reference]]] = {}
-        """The referring tables and their foreign keys, by the name of the referenced table."""
+        self.referrers: dict[str, list[tuple[TableEntry, AnyKey]]] = {}
+        """The referring tables and their foreign keys, by the name of the referenced table.
+
+        Keys that refuse deletes come first.
+        """
         for _, entry in sorted(self._entries.items()):
-            for each in references_of(entry.declaration):
+            for each in keys_of(entry):
                 self.referrers.setdefault(each.table, []).append((entry, each))
+        for found in self.referrers.values():
+            found.sort(key=lambda referrer: isinstance(referrer[1], ForeignKey))
 
     def referring(self, entry: TableEntry, key: str, document: Mapping[str, Any] | None) -> Referring | None:
         """The foreign key targets of a valid document in its stored form, or None if it has none."""
         if document is None or entry.declaration is None:
             return None
         targets: list[Target] = []
-        for each in entry.declaration.references:
+        for each in keys_of(entry):
             target = entry if each.table == entry.name else self._entries.get(each.table)
             if target is None:
                 continue
@@ -113,35 +166,66 @@ class References:
                 targets.append((each.table, key_of(values), each))
         return Referring(entry, key, targets) if targets else None
 
-    def check_delete(self, table: str, key: str) -> None:
-        """Raise ConstraintViolated if a foreign key refers to `table`.
+    def acting(self, table: str) -> list[tuple[TableEntry, ForeignKey]]:
+        """The foreign keys to `table` that allow deletes in it, with their tables."""
+        return [
+            (entry, each) for entry, each in self.referrers.get(table, ()) if isinstance(each, ForeignKey)
+        ]
 
+    def check_delete(self, table: str, key: str, *, is_searched: bool) -> None:
+        """Raise ConstraintViolated if a foreign key forbids deletes in `table`.
+
+        `is_searched`: a leader has looked for the documents that refer to this one, and run the actions.
         Do not reword the message: nodes store it and parse it.
         """
-        for entry, reference in self.referrers.get(table, ()):
-            field = _field_text(entry, reference)
-            fact = f"it cannot be deleted, because field {field} of table {entry.name!r} references the table"
+        for entry, reference in self.referrers.get(table, ())[:1]:
+            if is_searched and isinstance(reference, ForeignKey):
+                return
+            field, how = _field_text(entry, reference), " this way" * isinstance(reference, ForeignKey)
+            fact = f"it cannot be deleted{how}, because field {field} of table {entry.name!r} references the table"
             raise ConstraintViolated(field, RULE, fact).within(table, key)
 
     def check_entry(self, after: TableEntry) -> None:
         """Raise RuleBroken if a table's new definition breaks a foreign key from or to the table."""
         before = self._entries.get(after.name)
+        check_labels(before, after, self._all)
         for entry, reference in self.referrers.get(after.name, ()):
             if before is None or entry.name == after.name:
                 continue
-            if after.state == "dropped" or key_fields(before.declaration) != key_fields(after.declaration):
+            old, new = key_fields(before.declaration), key_fields(after.declaration)
+            is_same = old == new if isinstance(reference, Reference) else _types(old) == _types(new)
+            if after.state == "dropped" or not is_same:
                 what = "be dropped" if after.state == "dropped" else "change its primary key"
                 fact = f"table {after.name!r} cannot {what}, because table {entry.name!r} references it"
                 advice = (
                     f"run ALTER TABLE {quoted(entry.name)} DROP CONSTRAINT {quoted(reference.name)} first"
                 )
                 raise RuleBroken("rule-refused", fact, advice)
-        if after.state == "dropped" or after.declaration is None:
+        if after.state == "dropped":
             return
-        for each in after.declaration.references:
+        declaration = with_keys(after) or Declaration()
+        if after.sql is not None and after.sql.foreign_keys:
+            _check_columns(declaration, after.sql.foreign_keys)
+        for each in declaration.references:
             target = after if each.table == after.name else self._entries.get(each.table)
             if target is not None or self._is_whole:
-                _check_target(after.declaration, each, target)
+                _check_target(declaration, each, target)
+        for each in keys_of(after):
+            target = after if each.table == after.name else self._entries.get(each.table)
+            if isinstance(each, ForeignKey) and target is not None and not key_fields(target.declaration):
+                raise DeclarationInvalid(f"reference {quoted(each.name)} needs a primary key: drop it first")
+
+
+def _check_columns(declaration: Declaration, keys: Sequence[ForeignKey]) -> None:
+    """Check the keys of PostgreSQL's dialect. `declaration` is from `with_keys`."""
+    columns = {each.name for each in declaration.fields if each.type != "ARRAY"}
+    for each in keys:
+        if not columns.issuperset(each.columns):
+            needed = ", ".join(map(quoted, each.columns))
+            raise DeclarationInvalid(
+                f"reference {quoted(each.name)} needs the fields {needed}: drop it first"
+            )
+    rules_of(declaration)
 
 
 def _check_target(declaration: Declaration, reference: Reference, target: TableEntry | None) -> None:
@@ -188,5 +272,5 @@ def _values(value: Any, path: Sequence[str]) -> list[Any]:
     return _values(value.get(path[0]), path[1:]) if path else [value]
 
 
-def _field_text(entry: TableEntry, reference: Reference) -> str:
+def _field_text(entry: TableEntry, reference: AnyKey) -> str:
     return path_text((entry.declaration or Declaration()).fields, reference.fields[0], quoted)

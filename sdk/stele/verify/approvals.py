@@ -198,7 +198,7 @@ class ApprovalHistory:
                     self._referring.append(put)
         if leaf.op != "put" and name in self._references.referrers:
             with rules_checked(f"block {seq}"):
-                self._references.check_delete(name, leaf.key)
+                self._references.check_delete(name, leaf.key, is_searched=True)
         for wanted in self._signers:
             wanted.check(name, leaf.key, leaf.version, seq, signers)
 

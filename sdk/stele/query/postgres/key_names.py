@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 from stele.rules.declaration import Declaration
 from stele.rules.field_notes import Actions, Notes
 from stele.rules.keys import key_fields
+from stele.rules.references import AnyKey
+from stele.rules.sql import Action, ForeignKey
 
 ACTIONS = {"a": "NO ACTION", "r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
-"""Foreign key actions by code. They never run: a referenced table refuses deletes and key changes."""
+"""Foreign key actions by their codes in notes and in pg_constraint."""
 NO_ACTIONS = "aa"
 
 
@@ -30,6 +34,17 @@ def noted_actions(declaration: Declaration | None, name: str) -> Actions | None:
     """The actions of foreign key `name`; None if none are stored."""
     found = (each for notes in _notes_of(declaration) for each in notes.actions if each.reference == name)
     return next(found, None)
+
+
+def properties_of(declaration: Declaration | None, key: AnyKey) -> ForeignKey:
+    """A foreign key with its actions and deferral. The noted actions of a `Reference` never run."""
+    if isinstance(key, ForeignKey):
+        return key
+    noted, is_deferred = noted_actions(declaration, key.name), key.name in deferred_names(declaration)
+    codes = (noted.on_delete, noted.on_update) if noted else NO_ACTIONS
+    on_delete, on_update = (cast("Action", ACTIONS[each].lower()) for each in codes)
+    columns = tuple([path[0] for path in key.fields])
+    return ForeignKey(key.name, columns, key.table, on_delete, on_update, is_deferred, is_deferred)
 
 
 def delete_action(declaration: Declaration | None, name: str) -> str:
