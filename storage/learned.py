@@ -10,6 +10,8 @@ The row has these results:
   have to finish that scan;
 - the survey of each table's keys. Without it, the node reads them in the background, and a query in key
   order may have to finish that scan;
+- the tables without undeclared fields. Without them, the node reads the declared tables in the background,
+  and ADD COLUMN scans until then;
 - the oldest erasure that is still in the files. Without it, the start reads all erasures;
 - the oldest erasure whose attachments may remain. Without it, the node reads all erasures in the background;
 - the oldest block not yet searched for expired idempotency keys. Without it, the node reads the old blocks in
@@ -37,6 +39,7 @@ from stele.rules.index_layout import Document
 from storage import keys, limits, rows
 from storage.database.disk import Disk
 from storage.errors import InvariantBroken
+from storage.field_survey import FieldSurvey
 from storage.index.definition import Index, surveyed
 from storage.index.survey import Survey
 from storage.journal.blocks import Journal, Leaf, decode_leaf
@@ -78,6 +81,8 @@ class Learned(msgspec.Struct, frozen=True, array_like=True):
     """By the number of the table. Rows of release 0.7.0 lack this member."""
     has_kinds: bool = False
     """Whether `surveys` record the kinds of values. Release 0.8.0 drops them, and this member."""
+    all_declared: tuple[int, ...] = ()
+    """The numbers of the tables whose `FieldSurvey` has found no undeclared field."""
 
 
 def save_learned(disk: Disk, state: LedgerState) -> None:
@@ -88,8 +93,10 @@ def save_learned(disk: Disk, state: LedgerState) -> None:
         for table in state.tables.values()
         if table.key_survey.after != "" and table.revisions > limits.SCAN_LIMIT_MAX
     }
+    large = [each for each in state.tables.values() if each.revisions > limits.SCAN_LIMIT_MAX]
+    declared = tuple([each.number for each in large if each.field_survey.is_all_declared])
     sizes = state.size, _cleared_size(state), state.examined_size, state.swept_size
-    learned = Learned(*sizes, surveys, of_keys, has_kinds=bool(surveys))
+    learned = Learned(*sizes, surveys, of_keys, has_kinds=bool(surveys), all_declared=declared)
     if learned == Learned(state.size):
         return
     body = msgspec.msgpack.encode(learned)
@@ -126,11 +133,14 @@ def restore_surveys(disk: Disk, state: LedgerState) -> None:
     learned = load_learned(disk, state)
     restored: dict[str, list[tuple[Index, Survey]]] = {}
     of_keys: dict[str, tuple[TableState, KeySurvey]] = {}
+    of_fields: dict[str, FieldSurvey] = {}
     end = learned.size
     for table in state.tables.values():
         if table.number in learned.key_surveys and table.last_seq - learned.size < _LATER_BLOCKS_MAX:
             of_keys[table.id] = table, KeySurvey(*learned.key_surveys[table.number])
             end = max(end, table.last_seq + 1)
+            if table.number in learned.all_declared:
+                of_fields[table.id] = table.field_survey
     for table, index in kept_indexes(state):
         saved = learned.surveys.get((table.number, index.number))
         if saved is not None and learned.has_kinds and saved.types == _types_of(index):
@@ -141,7 +151,11 @@ def restore_surveys(disk: Disk, state: LedgerState) -> None:
             restored.setdefault(table.id, []).append((index, survey))
             end = max(end, table.last_seq + 1)
     try:
-        for leaf, payload in _written(disk, state, range(learned.size, end), restored, of_keys):
+        for leaf, payload in _written(
+            disk, state, range(learned.size, end), [*restored, *of_fields], of_keys
+        ):
+            if leaf.table in of_fields:
+                of_fields[leaf.table].note(payload)
             if leaf.table in of_keys:
                 of_keys[leaf.table][1].note(leaf.key)
             if payload and leaf.table in restored:
@@ -156,6 +170,8 @@ def restore_surveys(disk: Disk, state: LedgerState) -> None:
             index.survey = survey
     for table, key_survey in of_keys.values():
         table.key_survey = key_survey
+    for field_survey in of_fields.values():
+        field_survey.after = None
 
 
 def kept_indexes(state: LedgerState) -> list[tuple[TableState, Index]]:

@@ -23,6 +23,7 @@ from storage.approval_requests import Pending
 from storage.database.disk import Disk
 from storage.declarations import Declarations
 from storage.errors import InvariantBroken, LedgerUnknown
+from storage.field_survey import FieldSurvey
 from storage.index.change_log import NO_LOG, Bounds
 from storage.index.definition import Index
 from storage.journal.tree import TILE_SIZE_BYTES, JournalTree, TileCache
@@ -105,6 +106,7 @@ class TableState:
     """Indexes that writes maintain."""
     index_log: Bounds = NO_LOG
     key_survey: KeySurvey = field(default_factory=KeySurvey, compare=False)
+    field_survey: FieldSurvey = field(default_factory=FieldSurvey, compare=False)
     is_writable: bool = field(init=False)
     """Whether clients may write: the table is neither dropped nor a system table."""
     restricts_writes: bool = field(init=False)
@@ -130,6 +132,7 @@ class TableState:
     def take(self, entry: TableEntry) -> None:
         """Update the table and its indexes from a catalogue entry. New indexes are not built yet."""
         self.entry = entry
+        self.field_survey.declare(entry)
         self.is_writable = self.active and not entry.system
         self.restricts_writes, self.restricts_revisions = restricts_writes(entry), restricts_revisions(entry)
         known = {each.number: each for each in self.indexes.values()}
@@ -138,7 +141,7 @@ class TableState:
             for each in entry.live_indexes
         }
         for index in self.indexes.values():
-            index.declare(entry.declaration)
+            index.declare(entry)
 
 
 @dataclass(slots=True)
@@ -310,7 +313,12 @@ class LedgerState:
         if table is not None and table.entry.erase_after_days is not None and table.size_bytes:
             self.replaced[table.id] = table
         self.tables[entry.name] = TableState(
-            entry.name, seq, self.row, entry, key_survey=KeySurvey(after=None)
+            entry.name,
+            seq,
+            self.row,
+            entry,
+            key_survey=KeySurvey(after=None),
+            field_survey=FieldSurvey(after=None),
         )
         return self.tables[entry.name]
 

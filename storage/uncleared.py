@@ -86,7 +86,7 @@ class Uncleared(Mapping[int, rows.ErasureRow]):
         for revision in filter(rows.is_live, revisions):
             document = Document(revision[rows.REVISION_HEAD_SIZE_BYTES :])
             for index in indexes:
-                values = [document.value_at(each) for each in index.layout.paths]
+                values = index.layout.values_in(document)
                 try:
                     encoded = encode(values, 2 * limits.INDEX_VALUES_SIZE_BYTES_MAX)
                 except KeyTooLarge:

@@ -6,7 +6,7 @@ first row of a document at or below the view's seq is the revision that the view
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
 from typing import Literal, NamedTuple, TypeVar
@@ -15,8 +15,9 @@ from stele.format.index_keys import Range
 from stele.format.names import split_table_id
 from stele.query.values.key_ranges import KeyRange
 from stele.query.values.needles import Needle
-from stele.rules.declaration import Declaration
+from stele.rules.declaration import Declaration, folded
 from stele.rules.index_layout import Document, Layout, layout_of
+from stele.rules.redeclaration import dropped_columns
 from stele.rules.references import References
 from stele.rules.table import TableEntry
 from stele.wire.ledgers import Move, has_left
@@ -400,6 +401,16 @@ class View:
         now.key_survey.advance(self._disk, now.current_prefix)
         return now.key_survey
 
+    def lacks_fields(self, table: str, names: Collection[str]) -> bool:
+        """Whether it is known without a scan that no current document has one of these top-level fields."""
+        now, then = self._state.tables.get(table), self._active(table)
+        if now is None or now.number != then.number or not now.field_survey.is_all_declared:
+            return False
+        declared = [each.fields for each in self.declarations(table).declared if each is not None]
+        known = {each.name for fields in declared for each in fields}
+        known |= dropped_columns(now.entry.declaration, now.entry.sql)
+        return {*map(folded, known)}.isdisjoint(map(folded, names))
+
     def indexes(self, table: str) -> list[IndexInfo]:
         """The indexes that a table has now, and whether this view can use them. Raises as `get`."""
         now = self._indexed(table)
@@ -436,10 +447,8 @@ class View:
         if now is None or known is None or known.survey is not wanted.survey:
             return False  # Another table had the name, or the index was dropped or rebuilt meanwhile.
         then = self.table(table)
-        if (
-            then is None
-            or layout_of(known.definition.fields, then.declaration).declared != known.layout.declared
-        ):
+        former = then and layout_of(known.definition.fields, then.declaration, then.entry.sql)
+        if not former or (former.declared, former.initials) != (known.layout.declared, known.layout.initials):
             return False  # The values had other types then, and with them another order.
         departures = departures_of(self._disk, now, known, self.seq)
         cost = departures.extend(self._disk, now, known, self.seq, cost_max)

@@ -10,6 +10,8 @@ import msgspec
 
 from node.console.references import Linked, Links
 from stele.rules.declaration import Declaration, Field
+from stele.rules.initial_values import filled, initial_values
+from stele.rules.sql import Sql
 
 CONSOLE_COLUMNS_MAX = 50
 """Declared fields with a column of their own. The rest share one with undeclared fields."""
@@ -32,11 +34,15 @@ _decode = msgspec.json.Decoder(dict[str, Any], float_hook=_Number).decode
 
 
 class Cell(NamedTuple):
-    """The text of a value in parts, each with its link if any. `whole` is False if it is cut."""
+    """The text of a value in parts, each with its link if any. `whole` is False if it is cut.
+
+    An initial value belongs to the table's entry, and is not in the document or its proof.
+    """
 
     parts: Sequence[tuple[str, str | None]] = ()
     whole: bool = True
     is_null: bool = False
+    is_initial: bool = False
 
 
 def columns_of(declaration: Declaration | None) -> Sequence[Field]:
@@ -44,11 +50,16 @@ def columns_of(declaration: Declaration | None) -> Sequence[Field]:
     return () if declaration is None else declaration.fields[:CONSOLE_COLUMNS_MAX]
 
 
-def cells_of(data: msgspec.Raw, columns: Sequence[Field], links: Links) -> list[Cell]:
+def cells_of(data: msgspec.Raw, columns: Sequence[Field], links: Links, sql: Sql | None = None) -> list[Cell]:
     """A cell for each column, and a last one for all other members. A missing value has no text."""
-    members = _decode(data)
+    members = _decode(filled(sql, bytes(data)))
+    lacking = members.keys() - _decode(data).keys() if initial_values(sql) else set()
     links.add_to(members)
     cells = [_cell(members.pop(each.name), each.type) if each.name in members else Cell() for each in columns]
+    cells = [
+        cell._replace(is_initial=each.name in lacking) for each, cell in zip(columns, cells, strict=True)
+    ]
+    members = {name: value for name, value in members.items() if name not in lacking}
     return [*cells, _cell(members, "OBJECT") if members else Cell()]
 
 

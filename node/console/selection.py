@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from decimal import Decimal
 from typing import Annotated, Literal
 
@@ -29,6 +29,7 @@ from node.problems import Problem
 from stele.client.queries.changes import quoted
 from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.names import COMMITTED
+from stele.rules.initial_values import initial_values
 from stele.wire.ledgers import TableInfo
 
 CONSOLE_SKIPPED_ROWS_MAX = 100_000
@@ -109,6 +110,7 @@ class Selection:
     filter: Filter | None
     seq: int
     source_time: str | None
+    initials: Mapping[str, object]
 
     @classmethod
     async def checked(
@@ -118,15 +120,15 @@ class Selection:
         declared = rules.declaration.fields if rules.declaration else ()
         types = {each.name: each.type for each in declared} | _METADATA_TYPES
         is_closed = bool(rules.declaration and rules.declaration.closed)
-        whole = cls(query, types, None, seq, source_time)
+        whole = cls(query, types, None, seq, source_time, initial_values(rules.sql))
         for name in dict.fromkeys([query.field, query.sort, query.total]):
             if name and name not in types:
                 await whole._check_field(call, api, name, is_closed=is_closed)
         read = read_filter(query, types.get(query.field))
         if read:
             searched = whole._searched(call, "a prefix of the keys")
-            await check_values(call, api, searched, query.field, [_path(query.field)], read)
-        return cls(query, types, read, seq, source_time)
+            await check_values(call, api, searched, query.field, [whole._path(query.field)], read)
+        return replace(whole, filter=read)
 
     @property
     def meaning(self) -> str:
@@ -155,10 +157,10 @@ class Selection:
         """Up to `count` of the matching documents in their order, after `skip`. Raises Refused, Problem."""
         source, parameters = self._matching(call.names[1])
         field, direction = self.query.sort or "_key", "DESC" if self.query.order else "ASC"
-        keys = [_path(field)]
+        keys = [self._path(field)]
         if self._sorts_texts:
-            number = NUMBER.format(_path(field))
-            keys = [number, f"CASE WHEN {number} IS NULL THEN {_path(field)} END"]
+            number = NUMBER.format(self._path(field))
+            keys = [number, f"CASE WHEN {number} IS NULL THEN {self._path(field)} END"]
         order = f"r.metadata.id {direction}"
         if field != "_key":
             order = f"{''.join(f'{each} {direction} NULLS LAST, ' for each in keys)}r.metadata.id"
@@ -171,9 +173,9 @@ class Selection:
         field = self.query.total
         if self.types.get(field) not in NUMERIC_TYPES:
             searched = self._searched(call, "a prefix of the keys or a filter")
-            await check_values(call, api, searched, field, [_path(field)], NUMBERS)
+            await check_values(call, api, searched, field, [self._path(field)], NUMBERS)
         source, parameters = self._matching(call.names[1])
-        number = f"CAST({_path(field)} AS DECIMAL)"
+        number = f"CAST({self._path(field)} AS DECIMAL)"
         sums = f"COUNT(*) AS matching, COUNT({number}) AS numbers, CAST(SUM({number}) AS STRING) AS amount"
         text = f"{PERMISSIVE}SELECT {sums} FROM {source}"  # noqa: S608
         return await ask(call, api, Total, text, parameters, as_of_seq=self.seq)
@@ -187,7 +189,7 @@ class Selection:
     async def _check_field(self, call: Call, api: OwnApi, name: str, *, is_closed: bool) -> None:
         """Raise Problem if there are documents, and none has the field."""
         source, parameters = self._matching(call.names[1])
-        text = f"SELECT VALUE 1 FROM {source} AND {_path(name)} IS NOT MISSING LIMIT 1"  # noqa: S608
+        text = f"SELECT VALUE 1 FROM {source} AND {self._path(name)} IS NOT MISSING LIMIT 1"  # noqa: S608
         if not is_closed and (await ask(call, api, int, text, parameters, as_of_seq=self.seq)).rows:
             return
         sample = f"SELECT VALUE r.data FROM {source} LIMIT {CONSOLE_SAMPLED_DOCUMENTS}"  # noqa: S608
@@ -214,11 +216,30 @@ class Selection:
             conditions.append("r.metadata.id LIKE ? ESCAPE '!'")
             parameters.append(f"{like_pattern(query.prefix)}%")
         if self.filter:
-            condition, values = self.filter.where([_path(query.field)])
+            condition, values = self.filter.where([self._path(query.field)])
             conditions.append(condition)
             parameters += values
         return f"{source} WHERE {' AND '.join(conditions)}", parameters
 
+    def _path(self, field: str) -> str:
+        """The expression for a field's value, or else for its initial value."""
+        path = _METADATA.get(field) or f"r.data.{quoted(field)}"
+        if field in _METADATA or field not in self.initials:
+            return path
+        initial = _literal(self.initials[field])
+        if self.types[field] in ("DECIMAL", "DATE", "TIMESTAMP"):
+            initial = f"CAST({initial} AS {self.types[field]})"
+        return f"(CASE WHEN {path} IS MISSING THEN {initial} ELSE {path} END)"
 
-def _path(field: str) -> str:
-    return _METADATA.get(field) or f"r.data.{quoted(field)}"
+
+def _literal(value: object) -> str:
+    """A JSON value in PartiQL."""
+    if isinstance(value, dict):
+        return "{" + ", ".join(f"{_literal(name)}: {_literal(each)}" for name, each in value.items()) + "}"
+    if isinstance(value, list):
+        return f"[{', '.join(map(_literal, value))}]"
+    return (
+        "'" + value.replace("'", "''") + "'"
+        if isinstance(value, str)
+        else msgspec.json.encode(value).decode()
+    )

@@ -23,6 +23,8 @@ from node.console.pages import ROOT, download_headers, page
 from node.console.selection import Selection, TableQuery
 from node.problems import Problem
 from stele.client.results.rows import decode_exactly
+from stele.rules.documents import rules_of
+from stele.rules.initial_values import initial_values
 from stele.rules.value_types import with_types
 from stele.wire.ledgers import TableInfo
 
@@ -100,8 +102,9 @@ async def get_table_csv(call: Call, query: TableQuery, api: OwnApi, config: Conf
     headers = download_headers(f"{ledger}-{table}{'-filtered' if query.field else ''}-block-{seq}.csv")
     response = await begin_stream(call, config.node_id, CSV, headers)
     await response.write(layout.header)
+    initials = rules_of(rules.declaration).typed(initial_values(rules.sql)) if rules.declaration else {}
     async for documents in parts():
-        await response.write(await on_thread(partial(_lines, layout, documents, columns)))
+        await response.write(await on_thread(partial(_lines, layout, documents, columns, initials)))
     await _check_none_erased(call, api, selection, erased)
     await response.write(layout.ending)
     await response.write_eof()
@@ -179,5 +182,10 @@ async def _selected(
         done += len(part)
 
 
-def _lines(layout: Layout, documents: Iterable[_Document], columns: Iterable[str]) -> bytes:
-    return layout.lines([each.key, each.version, each.at, *map(each.data.get, columns)] for each in documents)
+def _lines(
+    layout: Layout, documents: Iterable[_Document], columns: Iterable[str], initials: dict[str, Any]
+) -> bytes:
+    rows = (
+        [each.key, each.version, each.at, *map((initials | each.data).get, columns)] for each in documents
+    )
+    return layout.lines(rows)

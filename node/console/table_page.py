@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from functools import partial
 from typing import NamedTuple
@@ -29,6 +29,7 @@ from node.console.table_csv import download_parameters
 from node.problems import Problem
 from stele.format.event_keys import is_event_key
 from stele.rules.declaration import Field
+from stele.rules.sql import Sql
 from stele.wire.inventory import StoredRevision
 from stele.wire.ledgers import TableInfo
 
@@ -94,6 +95,7 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
     columns, reader = columns_of(rules.declaration), await api.principal(call)
     block = found.read_seq if as_of.is_past else None
     links = await links_of(call, api, reader, rules, block)
+    row_of = partial(_row, columns, links, rules.sql)
     show = partial(show, rules=rules, protection=protection)
     try:
         selection = await Selection.checked(call, api, query, rules, found.read_seq, source_time)
@@ -107,12 +109,12 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
         return await show(status=refused.status, mistake=explained(refused, NARROWING))
     following: dict[str, object] | None
     if selected is None:
-        rows = await on_thread(lambda: [_row(each, columns, links) for each in found.documents])
+        rows = await on_thread(lambda: [row_of(each) for each in found.documents])
         rows, after = await _with_erased(call, api, query, found, rows)
         following = {"as_of": typed, "after": after} if after else None
     else:
         listed = selected.rows[: limits.CONSOLE_PAGE_ROWS]
-        rows = await _rows_of(call, api, listed, found.read_seq, columns, links)
+        rows = await _rows_of(call, api, listed, found.read_seq, row_of)
         # Later pages read the same block, so that a write cannot repeat or hide a row.
         following = {"skip": query.skip + len(rows), **selection.fixed}
         following |= {"as_of": "", "block": found.read_seq} if query.is_pinned or not as_of.is_past else {}
@@ -145,13 +147,13 @@ async def show_table(call: Call, query: TableQuery, api: OwnApi) -> web.Response
 
 
 async def _rows_of(
-    call: Call, api: OwnApi, listed: Sequence[Selected], seq: int, columns: Sequence[Field], links: Links
+    call: Call, api: OwnApi, listed: Sequence[Selected], seq: int, row_of: Callable[[Document], _Row]
 ) -> list[_Row]:
     """Build rows from the stored documents, since the browser checks rows against proofs. Raises Refused."""
     path, rows = ("ledgers", call.names[0], "tables", call.names[1], "documents"), []
     for each in listed:
         document = await api.get(call, *path, each.id, kind=Document, version=each.version, as_of_seq=seq)
-        rows.append(await on_thread(partial(_row, document, columns, links)))
+        rows.append(await on_thread(partial(row_of, document)))
         document.data = msgspec.Raw()  # The size of an answer does not limit this page.
     return rows
 
@@ -207,7 +209,7 @@ def _key_column(columns: Sequence[Field], rows: Sequence[_Row]) -> Field | None:
     return None
 
 
-def _row(document: Document, columns: Sequence[Field], links: Links) -> _Row:
+def _row(columns: Sequence[Field], links: Links, sql: Sql | None, document: Document) -> _Row:
     if columns:
-        return _Row(document, cells_of(document.data, columns, links))
+        return _Row(document, cells_of(document.data, columns, links, sql))
     return _Row(document, preview=preview(document.data))

@@ -25,6 +25,7 @@ from stele.query.plan.observed import Observed
 from stele.query.plan.statement import Plan
 from stele.query.syntax.schema import Table
 from stele.query.values.answers import portable, types_of
+from stele.rules.initial_values import filled
 from stele.wire.postgres import command_tag
 
 ReadDocument = Callable[[str, str], bytes | None]
@@ -52,7 +53,8 @@ def look_up(
     """Run a plan for which `is_lookup` holds. Raises TooCostly, REFUSED, and what `read` raises."""
     planned, _, postgres, paths = prepared
     (reading,) = planned.readings
-    declaration = {each.name: each.declaration for each in tables}[reading.table]
+    entry = {each.name: each.entry for each in tables}[reading.table]
+    declaration, sql = entry.declaration, None if postgres is None else entry.sql
     context = context_of(ask)
     keys: list[str] = []
 
@@ -67,7 +69,7 @@ def look_up(
             raise TooCostly
         keys.append(key)
         MissedFieldCheck(paths, context.warn).examine(ByKey(reading.table, key), page)
-        return [(key, values.document(payload, declaration))]
+        return [(key, values.document(filled(sql, payload), declaration))]
 
     planned.check_parameters(len(ask.parameters))
     parameters = values.parameters(ask.parameters, ask.types)

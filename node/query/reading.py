@@ -45,6 +45,8 @@ from stele.query.values.projection import WHOLE, Paths, Projection, below
 from stele.query.values.ranges import Range
 from stele.query.values.static_types import CHANGE
 from stele.rules.index_layout import Layout, layout_of
+from stele.rules.initial_values import filled, initial_values
+from stele.rules.sql import Sql
 from stele.rules.table import TableEntry
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
@@ -90,6 +92,7 @@ class Tables(dict[str | Past, Documents]):
         is_cosigned: bool = False,
         warns_by_pages: bool = False,
         warn_of_erasure: Callable[[str], None] = lambda warning: None,
+        fills: bool = False,
     ) -> None:
         """Make the tables in `found` readable for one statement.
 
@@ -98,6 +101,7 @@ class Tables(dict[str | Past, Documents]):
         `prefers_speed` allows reading extra documents to save time. If `is_cosigned`, LIMIT and ranges of
         primary keys skip nothing, so that replicas of all releases sign the same warnings. With
         `warns_by_pages`, warnings depend on the documents in each page, so pages keep their fixed sizes.
+        With `fills`, documents have the initial values of their columns.
         """
         super().__init__()
         self._ask = read_pages
@@ -107,6 +111,8 @@ class Tables(dict[str | Past, Documents]):
         self._warn = warn
         self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
+        self._fills = fills
+        self._former: dict[Past, Sql | None] = {}
         self._is_cosigned, self._keeps_pages = is_cosigned, is_cosigned or warns_by_pages
         self._scanned: Counter[str] = Counter()
         self._taken_keys: dict[str, set[str]] = defaultdict(set)
@@ -148,6 +154,23 @@ class Tables(dict[str | Past, Documents]):
                 self._taken_keys[each.table].add(each.key)
         return pages
 
+    def _sql_of(self, schema: Table, past: Past | None) -> Sql | None:
+        """The properties that a table's documents are read with. Revisions stay as they are stored."""
+        if past is None:
+            return schema.entry.sql
+        if not isinstance(past, Snapshot) or past.committed:
+            return None
+        if past not in self._former:
+            entry = self._ask([PastDeclaration(past.table, past)])[0].entry
+            self._former[past] = None if entry is None else entry.sql
+        return self._former[past]
+
+    def _read_filled(self, sql: Sql | None, wanted: Sequence[Wanted]) -> Sequence[Page]:
+        return [
+            replace(page, documents=[(key, filled(sql, payload)) for key, payload in page.documents])
+            for page in self._read_pages(wanted)
+        ]
+
     def _count(self, wanted: Wanted, count: int) -> None:
         """Count documents read. Warn or raise IndexMissing if a missing index makes a scan too long."""
         self.documents_read[wanted.table, wanted.index if isinstance(wanted, ByIndex) else None] += count
@@ -172,11 +195,15 @@ class Tables(dict[str | Past, Documents]):
         schema = self._schemas.get(wanted.table) or Table.new(wanted.table)
         indexes = _Indexes(schema, self._ask, wanted.past)
         tables: dict[Projection | None, Documents] = {}
+        sql = self._sql_of(schema, wanted.past) if self._fills else None
+        link = self._link
+        if initial_values(sql):
+            link = link._replace(read_pages=partial(self._read_filled, sql))
 
         def table(projection: Projection | None) -> Documents:
             if projection in tables:
                 return tables[projection]
-            reader = TableReader(wanted, self._link, schema.declaration, indexes, projection)
+            reader = TableReader(wanted, link, schema.declaration, indexes, projection)
             found = tables[projection] = IndexedTable(
                 reader.all,
                 reader.one,
@@ -193,7 +220,8 @@ class Tables(dict[str | Past, Documents]):
             if not self._keeps_pages:
                 reader.expect(INDEX_FIRST_PAGE_ROWS)
                 found.expect = reader.expect
-                found.containing = reader.containing if self._prefers_speed else None
+                # A search by bytes would miss initial values.
+                found.containing = reader.containing if self._prefers_speed and link is self._link else None
             if self._prefers_speed:
                 found.in_any_order = reader.in_any_order
             if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.

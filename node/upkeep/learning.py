@@ -1,4 +1,4 @@
-"""Finishes the surveys of indexes and keys, and saves the results of long scans (storage/learned.py).
+"""Finishes the surveys of indexes, keys and fields, and saves the results of long scans (storage/learned.py).
 
 Followers do both too, so that a new leader has nothing left to scan.
 """
@@ -21,6 +21,7 @@ from storage.index.definition import Index
 from storage.learned import UNREADABLE, kept_indexes, save_learned
 from storage.ledger_state import LedgerState, TableState
 from storage.store import Store
+from storage.view import View
 
 SAVE_INTERVAL_S = 2.0
 """The pause between two saves. After a crash, a start reads the blocks of about this long."""
@@ -66,6 +67,7 @@ async def finish_surveys(store: Store) -> None:
         for table in [*state.tables.values()]:
             try:
                 await _paced(store, _steps_of_keys(store, state, table))
+                await _paced(store, _steps_of_fields(store, state, table))
             except UNREADABLE as error:
                 _log.warning("cannot survey a table", ledger=state.name, table=table.name, reason=str(error))
 
@@ -81,6 +83,16 @@ def _steps_of_index(
 def _steps_of_keys(store: Store, state: LedgerState, table: TableState) -> Iterator[Callable[[], None]]:
     while table.active and table.key_survey.after is not None and not state.deleted:
         yield partial(table.key_survey.advance, store.engine, table.current_prefix)
+
+
+def _steps_of_fields(store: Store, state: LedgerState, table: TableState) -> Iterator[Callable[[], None]]:
+    while table.active and (after := table.field_survey.after) is not None and not state.deleted:
+        yield partial(_survey_fields, store.view(state.name), table, after)
+
+
+def _survey_fields(view: View, table: TableState, after: str) -> None:
+    page = limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
+    table.field_survey.note_page(*view.contents(table.name, "", after, *page))
 
 
 async def _paced(store: Store, steps: Iterator[Callable[[], None]]) -> None:

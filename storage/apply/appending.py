@@ -133,6 +133,8 @@ def write_revisions(
         table.revisions += 1
         table.size_bytes += len(payload)
         state.content_size_bytes += len(payload)
+        if not table.field_survey.has_undeclared:
+            table.field_survey.note(payload)
         if previous is None:
             table.key_survey.note(operation.key)
             version = stored_prev = 0

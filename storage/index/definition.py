@@ -11,10 +11,9 @@ import msgspec
 from stele.format.errors import InvalidName
 from stele.format.index_keys import KeyTooLarge, encode
 from stele.format.names import check_index_name
-from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Document, IndexInvalid, Layout, layout_of, parse_field
 from stele.rules.provable import Provable, provable_of
-from stele.rules.table import IndexDefinition
+from stele.rules.table import IndexDefinition, TableEntry
 from storage import keys, limits
 from storage.index.provable import StoredTree
 from storage.index.survey import Survey
@@ -86,10 +85,10 @@ class Index:
         self.layout = layout_of(self.definition.fields, None)
         self.survey = Survey(len(self.definition.fields))
 
-    def declare(self, declaration: Declaration | None) -> None:
-        """Derive the key layout from a declaration. The caller rebuilds the index if `is_rekeyed`."""
-        self.layout = layout_of(self.definition.fields, declaration)
-        self.provable = provable_of(self.definition, declaration) if self.definition.provable else None
+    def declare(self, entry: TableEntry) -> None:
+        """Derive the key layout from the table's entry. The caller rebuilds the index if `is_rekeyed`."""
+        self.layout = layout_of(self.definition.fields, entry.declaration, entry.sql)
+        self.provable = provable_of(self.definition, entry.declaration) if self.definition.provable else None
 
     @property
     def tree_prefix(self) -> bytes:
@@ -147,6 +146,8 @@ class Index:
 
 def surveyed(survey: Survey, layout: Layout, document: Document) -> list[Any]:
     """Return a document's typed values of the indexed fields, and record them in `survey`."""
+    if layout.initials:  # The survey examines the document, too.
+        document = document.with_initials(layout.initials)
     values = layout.typed([document.value_at(path) for path in layout.paths])
     survey.note(document, layout.paths, values)
     return values

@@ -186,11 +186,13 @@ def documents(
     *,
     nulls: Collection[str],
     empty: Empty,
+    explicit: Collection[str] = (),
 ) -> Iterator[dict[str, Any]]:
     """Convert rows to documents. `refuse` gets the number of a record, the reason and the column.
 
     Refused rows also yield a document, to preserve record numbers. Works on one column at a time, and
-    converts each distinct cell only once, because cells repeat a lot.
+    converts each distinct cell only once, because cells repeat a lot. An empty cell is always null in the
+    `explicit` columns, where a missing field would read as an initial value.
     """
     filler = None if empty == "null" else _ABSENT
     names = [column.name for column in columns]
@@ -204,7 +206,7 @@ def documents(
             empties = empty_cells.among(distinct, is_text=column.is_text)
             gaps = gaps or bool(empties)
             values, wrong = _converted(column, distinct - empties)
-            values |= dict.fromkeys(empties, filler)
+            values |= dict.fromkeys(empties, None if column.name in explicit else filler)
             for place, cell in enumerate(cells if wrong else ()):
                 if cell in wrong:
                     refuse(first + place, f"{cell[:80]!r} in column {column.name!r} {wrong[cell]}", column)

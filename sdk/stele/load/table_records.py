@@ -28,6 +28,7 @@ from stele.load.totals import Totals
 from stele.rules.declaration import Declaration
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
+from stele.rules.initial_values import initial_values
 
 Reader = Callable[[Refuse], Table]
 """Reads a table from its beginning."""
@@ -84,6 +85,7 @@ class TableRecords:
         is_exact: bool = False,
     ) -> None:
         declaration = target.declaration
+        self._initials = initial_values(target.sql)
         keys = () if rule is None else rule.fields
         known = expected_names(options, declaration, keys)
         self.totals = Totals(options, keys, may_leave_out=source.container != "parquet")
@@ -152,7 +154,8 @@ class TableRecords:
     def _records(
         self, rows: Iterator[list[str]], skipped: dict[int, str], refuse: Callable[[int, str, Column], object]
     ) -> Iterator[Record]:
-        made = documents(rows, self.columns, refuse, nulls=self._options.null, empty=self._options.empty)
+        nulls, empty = self._options.null, self._options.empty
+        made = documents(rows, self.columns, refuse, nulls=nulls, empty=empty, explicit=self._initials)
         for number, document in enumerate(made, start=1):
             reason = skipped.pop(number, None)
             if reason is None and self._rules is not None:

@@ -10,12 +10,15 @@ from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded, release_key
 from stele.format.names import is_id_of, make_table_id
 from stele.format.signed_write import ApprovalRule, disagreeing
+from stele.rules.declaration import Declaration, field_named, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
 from stele.rules.holds import is_concealed, is_replaced, open_hold, replaced_id
+from stele.rules.index_layout import layout_of
+from stele.rules.initial_values import check_initials, initial_values
 from stele.rules.provable import check_redeclared, provable_of
 from stele.rules.system import system_kind
-from stele.rules.table import Table, TableEntry
+from stele.rules.table import IndexDefinition, Table, TableEntry
 
 RETENTION_DAYS_MAX = 36_500
 HOLD_REASON_LENGTH_MAX = 1_000
@@ -41,6 +44,7 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
     _check_system(entry)
     if entry.declaration is not None:
         rules_of(entry.declaration)
+    check_initials(entry.declaration, entry.sql)
     _check_provable(entry)
     return Table(make_table_id(name, number or 0), entry)
 
@@ -74,6 +78,7 @@ def check_change(
 
 def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> None:
     """Check that block `seq` makes at most one change to a table, and a legal one. Ignores signatures."""
+    check_initials(after.entry.declaration, after.entry.sql)
     if before is None or after.entry.is_creation:
         _check_creation(before, after.entry, waived)
         return
@@ -89,6 +94,7 @@ def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> 
     _check_holds(old, new, seq)
     _check_indexes(old, new, seq)
     _check_write_once(old, new, seq)
+    check_initials_stay(old, new)
     if len(changed := differences(old, new)) > 1:
         raise RuleBroken("malformed", f"a revision makes one change, not several: {', '.join(changed)}")
     if old.state == "dropped":
@@ -178,6 +184,31 @@ def _check_write_once(old: TableEntry, new: TableEntry, seq: int) -> None:
         raise RuleBroken("malformed", "a table becomes write-once with the number of that block")
 
 
+def check_initials_stay(old: TableEntry, new: TableEntry) -> None:
+    """Check that an initial value begins and ends with its column, and changes no index or protected row."""
+    before, after = initial_values(old.sql), initial_values(new.sql)
+    for name in sorted({*before, *after}):
+        if old.sql and new.sql and old.sql.column(name).initial == new.sql.column(name).initial:
+            continue
+        what = f"the initial value of column {quoted(name)} in table {old.name!r}"
+        if all(field_named((each.declaration or Declaration()).fields, name) for each in (old, new)):
+            raise RuleBroken("rule-refused", f"{what} cannot change", "UPDATE the rows instead")
+        if old.write_once_seq is not None or old.rule("put"):
+            fact = f"{what} is part of its rows, which are write-once or need approvals"
+            advice = "keep the column" if name in before else "add the column without a default"
+            raise RuleBroken("rule-refused", fact, advice)
+        for index in old.live_indexes:
+            if name in _indexed_initials(index, old) | _indexed_initials(index, new):
+                raise RuleBroken(
+                    "rule-refused", f"{what} affects index {index.name!r}", "drop the index first"
+                )
+
+
+def _indexed_initials(index: IndexDefinition, entry: TableEntry) -> set[str]:
+    fields = index.fields if index.sum is None else (*index.fields, index.sum)
+    return set() if entry.sql is None else {*layout_of(fields, entry.declaration, entry.sql).initials}
+
+
 def _check_rules_stay(entry: TableEntry) -> None:
     if entry.state == "dropped" and entry.rules:
         fact = f"table {entry.name!r} cannot be dropped with its approval rules"
@@ -242,6 +273,9 @@ def _check_provable(entry: TableEntry) -> None:
     for index in entry.indexes:
         if index.provable:
             provable_of(index, entry.declaration)
+            if names := _indexed_initials(index, entry):  # A proof has only the stored documents.
+                fact = f"column {quoted(min(names))} has an initial value, so no provable index can have it"
+                raise RuleBroken("rule-refused", fact, "add a column without a default, and copy the values")
         elif index.sum is not None:
             raise RuleBroken("malformed", f"index {index.name!r} has a sum, but is not provable")
 

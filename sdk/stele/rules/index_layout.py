@@ -16,6 +16,8 @@ from msgspec import UNSET
 
 from stele.format.index_keys import Instant, encode, encode_all
 from stele.rules.declaration import ION, Declaration, Field, field_at, folded
+from stele.rules.initial_values import initials_among
+from stele.rules.sql import Sql
 from stele.rules.values import typed_value
 
 INDEX_FIELD_LENGTH_MAX = 256
@@ -42,10 +44,14 @@ class IndexInvalid(ValueError):
 class Layout:
     """Converts the indexed fields of documents to the values in an index's keys."""
 
-    __slots__ = ("_decode_members", "_getters", "declared", "paths", "types")
+    __slots__ = ("_decode_members", "_getters", "declared", "initials", "paths", "types")
 
-    def __init__(self, paths: tuple[tuple[str, ...], ...], declaration: Declaration | None) -> None:
+    def __init__(
+        self, paths: tuple[tuple[str, ...], ...], declaration: Declaration | None, sql: Sql | None
+    ) -> None:
         self.paths = paths
+        self.initials = initials_among(sql, [path[0] for path in paths])
+        """The initial values of the indexed columns. They stay the same for the life of an index."""
         found = [] if declaration is None else [field_at(declaration, path) for path in paths]
         self.declared = {place: each for place, each in enumerate(found) if each and _types(each)}
         """The fields whose key encoding depends on the declaration, by position in the index."""
@@ -79,6 +85,12 @@ class Layout:
             for at in left:
                 column[at] = None
         return columns, sorted(left)
+
+    def values_in(self, document: Document) -> list[Any]:
+        """A document's stored or initial value of each indexed field; None if it is null or missing."""
+        if self.initials:
+            document = document.with_initials(self.initials)
+        return [document.value_at(path) for path in self.paths]
 
     def typed(self, values: list[Any]) -> list[Any]:
         """Convert stored decimals, dates and times among indexed values, to sort by value."""
@@ -123,6 +135,11 @@ class Document:
         self._folded: dict[int, dict[str, Any]] = {}
         self.has_other_case = False
         """Whether `value_at` has fallen back to a case-insensitive lookup."""
+
+    def with_initials(self, values: dict[str, Any]) -> Document:
+        found = Document(b"{}")
+        found._members = values | self._members
+        return found
 
     def value_at(self, path: tuple[str, ...]) -> Any:
         """The value of a field; None if it is null or missing."""
@@ -176,8 +193,7 @@ def key_of(fields: tuple[str, ...], payload: bytes, declaration: Declaration | N
 
 def key_in(layout: Layout, payload: bytes) -> bytes:
     """Encode the index key of a document, given as canonical JSON."""
-    document = Document(payload)
-    return encode(layout.typed([document.value_at(path) for path in layout.paths]))
+    return encode(layout.typed(layout.values_in(Document(payload))))
 
 
 def keys_in(layout: Layout, payloads: Sequence[bytes]) -> list[bytes]:
@@ -195,8 +211,9 @@ def is_rekeyed(fields: tuple[str, ...], before: Declaration | None, after: Decla
 
 
 @lru_cache(INDEXES_CACHED)
-def layout_of(fields: tuple[str, ...], declaration: Declaration | None) -> Layout:
-    return Layout(tuple(map(parse_field, fields)), declaration)
+def layout_of(fields: tuple[str, ...], declaration: Declaration | None, sql: Sql | None = None) -> Layout:
+    """The layout of an index. Pass the table's `sql` to compute the keys of stored documents."""
+    return Layout(tuple(map(parse_field, fields)), declaration, sql)
 
 
 def parse_field(text: str) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stele.rules.declaration import DEFAULT_LENGTH_MAX, Declaration, Field, field_named, folded
 from stele.rules.documents import DECLARATIONS_CACHED
+from stele.rules.sql import Sql
 
 _NOTED_LENGTH_MAX = DEFAULT_LENGTH_MAX * 3 // 4
 """The notes of dropped columns leave the rest to a later default or constraint."""
@@ -37,11 +38,11 @@ def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Dec
 
 
 @lru_cache(DECLARATIONS_CACHED)
-def dropped_columns(declaration: Declaration | None) -> frozenset[str]:
+def dropped_columns(declaration: Declaration | None, sql: Sql | None = None) -> frozenset[str]:
     """The names of the columns that DROP COLUMN in PostgreSQL's dialect has dropped."""
     fields = () if declaration is None else declaration.fields
     names = frozenset(name for each in fields for name in each.notes.without)
-    return names.difference(each.name for each in fields)
+    return names.union(sql.dropped if sql else ()).difference(each.name for each in fields)
 
 
 def with_dropped(declaration: Declaration, names: Collection[str], *, keeps_key: bool) -> Declaration:

@@ -22,6 +22,10 @@ class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     comment: str = ""
     sequence: str = ""
     """The name of a serial or identity column's sequence, unless the stored names give it."""
+    initial: str = ""
+    """The JSON of the value in documents that lack the member (stele.rules.initial_values)."""
+    not_null: bool = False
+    """NOT NULL of a column with an initial value."""
 
 
 class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -61,6 +65,8 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
     columns: tuple[SqlColumn, ...] = ()
     indexes: tuple[SqlIndex, ...] = ()
     foreign_keys: tuple[ForeignKey, ...] = ()
+    dropped: tuple[str, ...] = ()
+    """The dropped columns whose values documents may still have."""
 
     @property
     def stored(self) -> Sql | None:

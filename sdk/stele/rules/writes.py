@@ -4,10 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+import msgspec
+
 from stele.format.errors import InvalidSignedWrite
 from stele.format.signed_write import SignerKey, lacking
 from stele.rules.documents import Document, rules_of
 from stele.rules.errors import ApprovalsMissing, ConstraintViolated, RuleBroken
+from stele.rules.initial_values import filled, with_not_nulls
 from stele.rules.keys import check_key
 from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
@@ -42,7 +45,7 @@ def check_revision(
     """Check a put or delete against the table's declaration. Raises RuleBroken.
 
     `is_first`: the key has no earlier revision. `payload` is empty if the content is erased or withheld.
-    Returns the document of a declared table, for `References.referring`.
+    Returns the document of a declared table with its initial values, for `References.referring`.
     """
     if _is_write_once(entry) and not (is_first and op == "put"):
         what = "cannot be deleted" if op != "put" else "was written before"
@@ -53,6 +56,10 @@ def check_revision(
     try:
         document = rules_of(entry.declaration).check_payload(payload)
         check_key(entry.declaration, key, document)
+        # Both forms must pass, because verifiers before 0.9.0 check the stored one.
+        if entry.sql is not None and (whole := filled(entry.sql, payload)) is not payload:
+            rules = rules_of(with_not_nulls(entry.declaration, entry.sql))
+            rules.check(document := rules.stored(msgspec.json.decode(whole)))
     except ConstraintViolated as error:
         raise error.within(entry.name, key) from None
     return document

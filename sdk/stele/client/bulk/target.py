@@ -10,6 +10,7 @@ from stele.client.documents.single import Documents
 from stele.client.errors import Forbidden, NotFound
 from stele.client.tables.definitions import Tables
 from stele.rules.declaration import Declaration
+from stele.rules.sql import Sql
 
 SAMPLE_DOCUMENTS_MAX = 500
 
@@ -27,6 +28,7 @@ class BulkTarget(NamedTuple):
     declaration: Declaration | None = None
     documents: Sequence[dict[str, Any]] | None = ()
     scan: Callable[[str], Iterable[Keyed]] = lambda _: ()
+    sql: Sql | None = None
 
 
 @runtime_checkable
@@ -38,7 +40,7 @@ class Following(Protocol):
 
 async def read_target(tables: Tables, documents: Documents, table: str) -> BulkTarget:
     """The declaration and the first documents of a table, as far as the caller may read them."""
-    declaration, loop = None, asyncio.get_running_loop()
+    declaration, sql, loop = None, None, asyncio.get_running_loop()
 
     async def page(prefix: str, after: str | None) -> list[Keyed]:
         found = documents.scan(table, prefix=prefix, after=after, limit=SAMPLE_DOCUMENTS_MAX)
@@ -51,10 +53,11 @@ async def read_target(tables: Tables, documents: Documents, table: str) -> BulkT
             after = found[-1][0]
 
     try:
-        declaration = (await tables.table(table)).declaration
+        info = await tables.table(table)
+        declaration, sql = info.declaration, info.sql
         first = await page("", None)
     except Forbidden:
-        return BulkTarget(table, declaration, None)
+        return BulkTarget(table, declaration, None, sql=sql)
     except NotFound:  # The load reports it, unless its lines name other tables.
         return BulkTarget(table)
-    return BulkTarget(table, declaration, [data for _, data in first], scan)
+    return BulkTarget(table, declaration, [data for _, data in first], scan, sql)

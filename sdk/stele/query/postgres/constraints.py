@@ -27,6 +27,7 @@ from stele.query.values.ranges import Range
 from stele.rules.declaration import Declaration, field_named
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
+from stele.rules.initial_values import with_not_nulls
 from stele.rules.keys import check_key, document_key
 from stele.rules.references import References, Target
 
@@ -93,7 +94,7 @@ class Constraints:
     def __init__(self, table: Table, tables: Iterable[Table]) -> None:
         self.table = table
         self.uniques = uniques_of(table)
-        self._declaration = table.declaration or Declaration()
+        self._declaration = with_not_nulls(table.declaration or Declaration(), table.entry.sql)
         self._references = References(each.entry for each in tables if each.may_read)
 
     @property

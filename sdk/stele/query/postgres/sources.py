@@ -44,12 +44,15 @@ from stele.query.postgres.types import (
 )
 from stele.query.syntax import tree
 from stele.query.syntax.schema import Table
+from stele.query.values.documents import read as read_document
 from stele.query.values.model import Value
 from stele.query.values.names import fold
 from stele.query.values.routines import Routine
 from stele.query.values.static_types import CHANGE
 from stele.rules.declaration import UNFIT, Declaration, Field
+from stele.rules.initial_values import filled, initial_values
 from stele.rules.labels import columns_by_label
+from stele.rules.sql import Sql
 from stele.rules.table import TableEntry
 
 SERIES_LENGTH_MAX = 1_000_000
@@ -242,7 +245,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
             "metadata": {
                 fold(name): Typed(read(source, "metadata", name), type_) for name, type_ in _METADATA.items()
             },
-            "data": {fold(label): _of_revision(source, each) for label, each in fields.items()},
+            "data": {fold(label): _of_revision(source, each, entry.sql) for label, each in fields.items()},
         }
         columns = [
             Column(name, self._column(read(source, name), TEXT if name == "hash" else JSONB), parts)
@@ -331,8 +334,13 @@ def _merged(node: syntax.Join, sides: Sequence[Typed]) -> Typed:
     return Typed((right if is_right else left).node, type_)
 
 
-def _of_revision(source: tree.Source, field: Field) -> Typed:
-    found = casts.column(read(source, "data", field.name), of_field(field), may_be_older=True)
+def _of_revision(source: tree.Source, field: Field, sql: Sql | None) -> Typed:
+    value = read(source, "data", field.name)
+    if field.name in initial_values(sql):
+        initial = read_document(filled(sql, b"{}"), Declaration((field,)))[field.name]
+        member = Routine(f"{field.name} or {initial!r}", lambda data: data.get(field.name, initial), "known")
+        value = tree.Call.of(member, (read(source, "data"),))
+    found = casts.column(value, of_field(field), may_be_older=True)
     return mirrors.column(found, field, read(source, "data", UNFIT)) if field.mirrors else found
 
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import msgspec
 import pyarrow as pa
+from msgspec.structs import asdict
 
 from stele.format.names import make_table_id
-from stele.rules.declaration import Field
+from stele.rules.sql import NO_SQL
 from stele.sink.changes import RawChange
+from stele.sink.delta.columns import Column
 from stele.sink.delta.table import Table
 from stele.sink.destination import Progress
 from stele.sink.errors import DestinationRefused
@@ -27,8 +29,8 @@ class Entry(msgspec.Struct, frozen=True):
     folder: str
     fields: str
 
-    def declared(self) -> tuple[Field, ...]:
-        return msgspec.json.decode(self.fields, type=tuple[Field, ...])
+    def declared(self) -> tuple[Column, ...]:
+        return msgspec.json.decode(self.fields, type=tuple[Column, ...])
 
 
 SCHEMA = pa.schema(dict.fromkeys(Entry.__struct_fields__, pa.string()))
@@ -62,7 +64,9 @@ def note_change(entries: dict[str, Entry], change: RawChange) -> Entry | None:
         )
     else:
         table_id = make_table_id(table.name, number)
-    fields = msgspec.json.encode(table.declaration.fields if table.declaration else ()).decode()
+    sql, declared = table.sql or NO_SQL, table.declaration.fields if table.declaration else ()
+    columns = [Column(**asdict(each), initial=sql.column(each.name).initial) for each in declared]
+    fields = msgspec.json.encode(columns).decode()
     # In a path, Spark takes @ for time travel.
     entries[table_id] = Entry(table_id, table.name, table.state, table_id.replace("@", "-"), fields)
     return entries[table_id]

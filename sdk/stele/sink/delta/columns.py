@@ -53,7 +53,13 @@ _ROWS_MAX = 4_096
 _FORBIDDEN = re.compile(r"[\x00-\x20,;{}()=]")
 
 
-def schema_of(own: pa.Schema, fields: tuple[Field, ...]) -> pa.Schema:
+class Column(Field, frozen=True, omit_defaults=True):
+    """A declared top-level field, with the JSON of its initial value if it has one."""
+
+    initial: str = ""
+
+
+def schema_of(own: pa.Schema, fields: tuple[Column, ...]) -> pa.Schema:
     """A Delta table's schema: the sink's `own` columns, and a typed column for each declared field.
 
     Its metadata records `fields`, from which the typed columns can be computed again.
@@ -65,10 +71,10 @@ def schema_of(own: pa.Schema, fields: tuple[Field, ...]) -> pa.Schema:
     )
 
 
-def fields_of(schema: pa.Schema) -> tuple[Field, ...]:
+def fields_of(schema: pa.Schema) -> tuple[Column, ...]:
     """Read the ledger table's declared fields from the metadata of an Arrow schema; () if absent."""
     recorded = (schema.field(0).metadata or {}).get(_FIELDS_KEY)
-    return msgspec.json.decode(b64decode(recorded), type=tuple[Field, ...]) if recorded else ()
+    return msgspec.json.decode(b64decode(recorded), type=tuple[Column, ...]) if recorded else ()
 
 
 def _renamed(fields: tuple[Field, ...], reserved: Iterable[str] = ()) -> Iterator[Field]:
@@ -86,13 +92,14 @@ def _renamed(fields: tuple[Field, ...], reserved: Iterable[str] = ()) -> Iterato
 def with_typed_columns(rows: pa.Table, schema: pa.Schema) -> Iterator[pa.Table]:
     """Yield `rows` in batches, adding a column per declared field from the JSON in the `_data` column.
 
-    A value that does not match its column's type becomes null.
+    A missing value becomes the column's initial value, if any. A value of another type becomes null.
     """
     fields = fields_of(schema)
     own_count = len(schema) - len(fields)
+    initials = {each.name: msgspec.json.decode(each.initial) for each in fields if each.initial}
     for piece in pieces_of(rows.select(schema.names[:own_count])):
         texts = piece["_data"].to_pylist() if fields else []
-        documents = [msgspec.json.decode(each or "{}") for each in texts]
+        documents = [initials | msgspec.json.decode(each) if each else {} for each in texts]
         typed = _members(fields, schema.types[own_count:], documents)
         yield pa.table([*piece.columns, *typed], schema=schema)
 

@@ -1,0 +1,87 @@
+"""Initial values: what a column of PostgreSQL's dialect holds in a document that lacks its member.
+
+`ADD COLUMN … DEFAULT` stores the value in the table's entry, and rewrites no row. The dialect, indexes and
+constraints see filled documents. PartiQL, HTTP and proofs see stored ones.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from stele.rules.declaration import Declaration, folded, quoted
+from stele.rules.documents import DECLARATIONS_CACHED
+from stele.rules.errors import RuleBroken
+from stele.rules.sql import Sql
+
+
+@lru_cache(DECLARATIONS_CACHED)
+def initial_values(sql: Sql | None) -> Mapping[str, Any]:
+    """The initial values in their stored form, by the columns' stored names. Raises RuleBroken."""
+    columns = [] if sql is None else [each for each in sql.columns if each.initial]
+    try:
+        return {each.name: msgspec.json.decode(each.initial) for each in columns}
+    except (msgspec.DecodeError, RecursionError):
+        raise RuleBroken("malformed", "an initial value is not JSON") from None
+
+
+def filled(sql: Sql | None, payload: bytes) -> bytes:
+    """A stored document with the initial values of the columns that it lacks, for decoding only.
+
+    The values come first, and decoders keep the last of two members with one name.
+    """
+    if sql is None or not (start := _start(sql)):
+        return payload
+    return start + (b"}" if payload == b"{}" else b"," + payload[1:])
+
+
+@lru_cache(DECLARATIONS_CACHED)
+def _start(sql: Sql) -> bytes:
+    return msgspec.json.encode(values)[:-1] if (values := initial_values(sql)) else b""
+
+
+def initials_among(sql: Sql | None, names: Iterable[str]) -> dict[str, Any]:
+    """The initial values of the columns with these names, in any case."""
+    if not (values := initial_values(sql)):
+        return {}
+    wanted = {*map(folded, names)}
+    return {name: value for name, value in values.items() if folded(name) in wanted}
+
+
+@lru_cache(DECLARATIONS_CACHED)
+def with_not_nulls(declaration: Declaration, sql: Sql | None) -> Declaration:
+    """The declaration that filled documents obey. It is never stored.
+
+    Planners of all releases take a declared NOT NULL to mean that each document has the member.
+    """
+    names = set() if sql is None else {each.name for each in sql.columns if each.not_null}
+    fields = [replace(each, not_null=True) if each.name in names else each for each in declaration.fields]
+    return replace(declaration, fields=tuple(fields)) if names else declaration
+
+
+def split_not_nulls(declaration: Declaration, sql: Sql) -> tuple[Declaration, Sql]:
+    """The inverse of `with_not_nulls`: move NOT NULL of the columns with initial values to `sql`."""
+    names = initial_values(sql)
+    for each in declaration.fields:
+        if each.name in names:
+            sql = sql.with_column(each.name, not_null=each.not_null)
+    fields = [replace(each, not_null=False) if each.name in names else each for each in declaration.fields]
+    return replace(declaration, fields=tuple(fields)), sql
+
+
+def check_initials(declaration: Declaration | None, sql: Sql | None) -> None:
+    """Raise RuleBroken unless each initial value belongs to a declared field that documents may lack."""
+    fields, values = {each.name: each for each in (declaration or Declaration()).fields}, initial_values(sql)
+    for each in () if sql is None else sql.columns:
+        if not (each.initial or each.not_null):
+            continue
+        if values.get(each.name) is None or each.name not in fields:
+            raise RuleBroken("malformed", f"column {quoted(each.name)} lacks its field or its initial value")
+        if fields[each.name].not_null:
+            fact = f"documents may lack field {quoted(each.name)}, because it has an initial value"
+            advice = "use SET NOT NULL in PostgreSQL's dialect, and a unique index instead of a primary key"
+            raise RuleBroken("rule-refused", fact, advice)
