@@ -66,6 +66,7 @@ def postgres_client():
 @pytest.fixture
 def small_parts(monkeypatch):
     monkeypatch.setattr(loading, "PART_ROWS_MAX", 10)
+    monkeypatch.setattr(loading, "TRANSACTION_ROWS_MAX", 10)
 
 
 def lines(first, last):
@@ -143,7 +144,7 @@ def test_a_message_may_have_any_size_but_a_row_may_not(client, monkeypatch):
 
 
 def test_a_copy_is_atomic_unless_it_may_commit_in_parts(connection):
-    refused = refusal(connection, lines(1, 1001))
+    refused = refusal(connection, lines(1, 10_001))
     assert refused.sqlstate == "54000"
     assert "stele.commit_in_parts" in refused.message_primary
     assert refusal(connection, lines(1, 20) + "21,x,0\n").context == "COPY t, line 21"
@@ -151,8 +152,8 @@ def test_a_copy_is_atomic_unless_it_may_commit_in_parts(connection):
     with connection.transaction(force_rollback=True):
         assert copy_in(connection, lines(1, 20)) == 20
     assert ids(connection) == []
-    assert copy_in(connection, lines(1, 1001)) == 1001
-    assert ids(connection) == [*range(1, 1002)]
+    assert copy_in(connection, lines(1, 10_001)) == 10_001
+    assert ids(connection) == [*range(1, 10_002)]
 
 
 @pytest.mark.parametrize(

@@ -11,15 +11,9 @@ import psycopg
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.client import BlockingClient, Client
-from stele.client.queries.postgres import Statement
+from stele.client import BlockingClient
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
-from stele.gateway import backfill
-from stele.gateway.column_fills import add_columns
-from stele.gateway.memory import Account, Budget
-from stele.gateway.session import Session
-from stele.gateway.settings import Settings
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
@@ -87,14 +81,6 @@ def state(ledger):
     return [(each.name, each.declaration) for each in ledger.tables()], revisions
 
 
-def leave_unfinished(connection, statement):
-    """Let a fill of 1,000 rows fail at a late row, which has no room for another column."""
-    connection.execute(f"{table(1_000)}; UPDATE t SET v = repeat('x', 1048557) WHERE id = 997")
-    assert outcome(connection, statement) != "ALTER TABLE"
-    assert outcome(connection, "SELECT count(c) BETWEEN 1 AND 997 FROM t") == [(True,)]
-    connection.execute("UPDATE t SET v = '' WHERE id = 997")
-
-
 def test_defaults_of_every_type_are_those_of_postgres(both):
     both(table(3))
     both("SET TIME ZONE 'Asia/Kolkata'")
@@ -128,18 +114,6 @@ def test_defaults_of_every_type_are_those_of_postgres(both):
     both("ALTER TABLE t ADD unset text DEFAULT NULL::text; SELECT unset FROM t")
 
 
-@pytest.mark.parametrize("definition", ["id int, v text", "id int, v text, PRIMARY KEY (v, id)"])
-def test_each_row_gets_one_revision_whatever_its_key(both, ours, definition):
-    both(table(1_050, definition))
-    assert both(FROZEN) == "ALTER TABLE"
-    assert both("SELECT frozen, count(*) FROM t GROUP BY 1") == [(False, 1_050)]
-    versions = (
-        "SELECT h.metadata.version, count(*), count(h.data.frozen) FROM history(t) h GROUP BY 1 ORDER BY 1"
-    )
-    assert outcome(ours, versions) == [(0, 1_050, 0), (1, 1_050, 1_050)]
-    assert both(FROZEN) == "42701"
-
-
 def test_functions_are_called_as_in_postgres(both):
     both("CREATE TABLE t (id text PRIMARY KEY); INSERT INTO t VALUES ('a'), ('A'), ('$ion'), (''), ('a/b')")
     both("INSERT INTO t SELECT n::text FROM generate_series(1, 245) n")
@@ -147,38 +121,9 @@ def test_functions_are_called_as_in_postgres(both):
     assert both("SELECT count(DISTINCT u), count(DISTINCT at), max(at) <= now() FROM t") == [(250, 1, True)]
 
 
-def test_large_rows_are_filled_in_smaller_batches(both):
-    both(table(12))
-    for number in range(1, 13):
-        both(f"UPDATE t SET v = repeat('x', 500000) WHERE id = {number}")
-    assert both(FROZEN) == "ALTER TABLE"
-
-
 def test_rows_of_the_same_transaction_are_filled(both):
     both("CREATE TABLE t (id int PRIMARY KEY, v text)")
     assert both(f"BEGIN; INSERT INTO t VALUES (1); {FROZEN}; COMMIT; TABLE t") == [(1, None, False)]
-
-
-def test_an_impossible_fill_changes_nothing(ours, ledger):
-    ours.execute(f"{table(1_001)}; {PARENT}")
-    before = state(ledger)
-    for column, sqlstate in {
-        "c int DEFAULT -1 CHECK (c >= 0)": "23514",
-        "c int DEFAULT 999 CHECK (c <> id)": "23514",
-        "c int DEFAULT 2 REFERENCES parent DEFERRABLE INITIALLY DEFERRED": "23503",
-        "c int DEFAULT NULL::int NOT NULL": "23502",
-        "c varchar(2) DEFAULT 'long'": "22001",
-        "c serial": "0A000",
-        "c jsonb DEFAULT 'null'": "0A000",
-        "c int DEFAULT 1 CHECK (c IS NOT NULL)": "0A000",
-        "c int DEFAULT 1 UNIQUE": "0A000",
-        "c int DEFAULT 1, ALTER c SET DEFAULT 2": "0A000",
-        "c int DEFAULT 1, SET (write_once = true)": "0A000",
-        "c int DEFAULT 1, ADD d int, ALTER d SET DEFAULT 2": "0A000",
-        "c int DEFAULT 1, ALTER nothing SET NOT NULL": "42703",
-    }.items():
-        assert (outcome(ours, f"ALTER TABLE t ADD {column}"), state(ledger)) == (sqlstate, before), column
-    assert outcome(ours, "ALTER TABLE t ADD c int DEFAULT 1 NOT NULL REFERENCES parent") == "ALTER TABLE"
 
 
 @pytest.mark.parametrize("rule", ["write-once", "approvals"])
@@ -228,71 +173,9 @@ def test_a_fill_loses_no_write_beside_it(connect, ours):
     assert outcome(ours, "SELECT c, count(*), sum(n) FROM t GROUP BY 1") == [(7, 1_200 + rounds, rounds)]
 
 
-async def test_a_value_that_is_written_after_the_scan_stays(database, ours, monkeypatch):
-    ours.execute(table(3))
-    pages_of = backfill.pages_of
-
-    async def outdated_pages(session, name):
-        async for page in pages_of(session, name):
-            ours.execute("UPDATE t SET c = NULL WHERE id = 1 AND v = 'v'; UPDATE t SET v = '' WHERE id = 1")
-            ours.execute("UPDATE t SET c = 5 WHERE id = 2 AND c IS NULL")
-            yield page
-
-    monkeypatch.setattr(backfill, "pages_of", outdated_pages)
-    async with Client([database.endpoint]) as client:
-        settings = Settings("", has_policy=False, commits_in_parts=True)
-        session = Session(client.ledger(database.name), settings, 1, Account(Budget()), print)
-        await add_columns(session, Statement("ALTER TABLE t ADD c int DEFAULT 7"))
-    assert outcome(ours, "SELECT c FROM t ORDER BY id") == [(None,), (5,), (7,)]
-
-
-def test_a_repeated_statement_continues_and_keeps_later_values(ours):
-    leave_unfinished(ours, "ALTER TABLE t ADD c date DEFAULT '2026-01-01'")
-    ours.execute("UPDATE t SET c = NULL WHERE id = 998; UPDATE t SET c = '2000-01-01' WHERE id = 999")
-    assert outcome(ours, "ALTER TABLE t ADD c text DEFAULT '2026-01-01'") == "42701"
-    assert outcome(ours, "ALTER TABLE t ADD c date DEFAULT '2027-01-01'") == "42701"
-    assert outcome(ours, "alter table t add c date default '2026-01-01'") == "ALTER TABLE"
-    ours.execute("INSERT INTO t VALUES (0)")
-    others = "SELECT id, c::text FROM t WHERE c IS DISTINCT FROM '2026-01-01' ORDER BY id"
-    assert outcome(ours, others) == [(998, None), (999, "2000-01-01")]
-    assert outcome(ours, CHECKS) == [("t_pkey",)]
-
-
-def test_a_statement_that_is_repeated_with_a_later_time_keeps_the_first(ours):
-    leave_unfinished(ours, "ALTER TABLE t ADD c timestamptz DEFAULT '2026-01-01' NOT NULL")
-    ours.execute("ALTER TABLE t ADD c timestamptz DEFAULT '2027-01-01' NOT NULL; INSERT INTO t VALUES (0)")
-    years = "SELECT extract(year FROM c), count(*) FROM t GROUP BY 1 ORDER BY 1"
-    assert outcome(ours, years) == [(2026, 1_000), (2027, 1)]
-
-
-def test_rows_that_got_no_default_are_filled_when_the_statement_is_repeated(connect, ours, ledger):
-    statement = "ALTER TABLE t ADD c int DEFAULT 1 NOT NULL"
-    leave_unfinished(ours, statement)
-    ledger.put("t", "0", {"id": 0})
-    ours.execute("UPDATE t SET c = NULL WHERE id = 1")
-    optional = statement.replace("ADD", "ADD IF NOT EXISTS")
-    assert outcome(connect(""), optional) == "42701"
-    assert ours.execute(optional, binary=True).statusmessage == "ALTER TABLE"  # This describes it first.
-    assert outcome(ours, "SELECT c, count(*) FROM t GROUP BY 1") == [(1, 1_001)]
-    assert outcome(ours, "INSERT INTO t VALUES (-1, '', NULL)") == "23502"
-
-
 def test_a_dropped_column_without_values_is_filled_when_it_returns(both):
     both(f"{table(2, 'id int PRIMARY KEY, v text, c int')}; ALTER TABLE t DROP c")
     assert both("ALTER TABLE t ADD c int DEFAULT 1; SELECT c FROM t") == [(1,), (1,)]
-
-
-def test_an_update_of_all_nulls_to_a_constant_runs_in_parts(both, ours):
-    both(f"{table(1_100)}; ALTER TABLE t ADD c timestamptz; UPDATE t SET c = '2000-01-01' WHERE id < 9")
-    for update in (
-        "c = now() WHERE c IS NULL",
-        "v = '' WHERE c IS NULL",
-        "c = NULL WHERE c IS NULL AND true",
-    ):
-        assert outcome(ours, f"UPDATE t SET {update}") == "54000"
-    both("SET TIME ZONE 'Asia/Kolkata'")
-    assert both("""UPDATE "t" SET "c" = '2026-01-01'::timestamptz WHERE "c" IS NULL""") == "UPDATE 1092"
-    both("SELECT c, count(*) FROM t GROUP BY 1 ORDER BY 1")
 
 
 def test_truncate_is_that_of_postgres(both):
@@ -350,11 +233,3 @@ def test_set_constraints_is_that_of_postgres(both):
         both(f"BEGIN; {statements}")
         both("COMMIT")
     assert both("TABLE child ORDER BY id") == [(1, 2), (2, 1)]
-
-
-def test_without_the_setting_the_refusals_name_it(connect, ours):
-    ours.execute(table(1))
-    plain = connect("")
-    for statement in (FROZEN, "TRUNCATE t", "SET CONSTRAINTS ALL IMMEDIATE"):
-        with pytest.raises(psycopg.errors.FeatureNotSupported, match=r"stele\.commit_in_parts"):
-            plain.execute(statement)

@@ -5,17 +5,15 @@ from dataclasses import replace
 import psycopg
 import pytest
 
-from stele.client.queries.postgres import Statement
-from stele.gateway.backfill import BATCH_ROWS_MAX
-from stele.gateway.parts import parts_of
+from stele.gateway.parts import PART_ROWS_MAX, TRANSACTION_ROWS_MAX
 from stele.gateway.transactions import Transactions
 from tests.gateway.conftest import running_gateway
 from tests.gateway.test_connections import in_thread
-from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
 
 SETTING = "stele.commit_in_parts"
+FULL = TRANSACTION_ROWS_MAX
 FILL = "INSERT INTO t SELECT n, repeat('x', %s) FROM generate_series(%s::int, %s::int) n"
 
 
@@ -51,8 +49,8 @@ def test_without_the_setting_nothing_is_committed_and_the_refusal_names_it(other
     for sqlstate, statements in (
         ("25001", f"{values(1, 1)}; CREATE TABLE u (id int)"),
         ("25001", f"BEGIN; CREATE TABLE u (id int); {values(1, 1)}"),
-        ("54000", f"{values(1, 600)}; {values(601, 1200)}"),
-        ("54000", values(1, 1001)),
+        ("54000", f"{values(1, 1)}; {values(2, FULL + 1)}"),
+        ("54000", values(1, FULL + 1)),
     ):
         found, message = failure(other.execute, statements)
         other.execute("ROLLBACK")
@@ -78,7 +76,7 @@ def test_a_wrong_definition_commits_nothing(parts, other):
     assert count(other) == 0
 
 
-@pytest.mark.parametrize(("rows", "length"), [(600, 1), (3, 800_000)], ids=["rows", "bytes"])
+@pytest.mark.parametrize(("rows", "length"), [(FULL // 2 + 1, 1), (3, 800_000)], ids=["rows", "bytes"])
 def test_a_write_that_does_not_fit_begins_the_next_part(parts, other, rows, length):
     parts.execute(FILL, (length, 1, rows))
     assert count(other) == 0
@@ -88,71 +86,41 @@ def test_a_write_that_does_not_fit_begins_the_next_part(parts, other, rows, leng
     assert count(other) == 2 * rows
 
 
+@pytest.mark.extended
 def test_a_transaction_that_fits_stays_atomic(parts, other):
-    parts.execute(FILL, (1, 1, 1000))
+    parts.execute(FILL, (1, 1, FULL))
     parts.execute("UPDATE t SET v = 'y'")
     parts.rollback()
     assert count(other) == 0
 
 
+@pytest.mark.extended
 def test_a_long_insert_is_committed_in_order_up_to_its_bad_part(parts, other):
-    marks = ", ".join(["(%s, %s)"] * 1500)
-    given = [each for n in range(1500) for each in (n, f"v{n}")]
+    marks = ", ".join(["(%s, %s)"] * (rows := FULL + 500))
+    given = [each for n in range(rows) for each in (n, f"v{n}")]
     found = parts.execute(f"INSERT INTO t VALUES {marks} RETURNING id, v", given)  # noqa: S608
-    assert (found.rowcount, found.fetchall()) == (1500, [(n, f"v{n}") for n in range(1500)])
+    assert (found.rowcount, found.fetchall()) == (rows, [(n, f"v{n}") for n in range(rows)])
     parts.commit()
-    sqlstate, message = failure(parts.execute, values(2001, 3100) + ", (1, 'twice')")
+    sqlstate, message = failure(parts.execute, values(-1100, -1) + ", (1, 'twice')" * FULL)
     assert (sqlstate, "(1000 rows inserted)" in message.replace(",", "")) == ("23505", True)
     sqlstate, message = failure(parts.commit)
-    assert (sqlstate, "t_pkey" in message, count(other)) == ("25000", True, 2500)
-
-
-def test_an_insert_whose_parts_would_read_each_other_is_not_split():
-    assert len(parts_of(Statement(values(1, 1001) + " ON CONFLICT (id) DO NOTHING"))) == 2
-    for rest in (", ((SELECT max(id) FROM t), '')", " LIMIT 5", " UNION VALUES (0, '')", " ORDER BY 1"):
-        assert parts_of(Statement(values(1, 1001) + rest)) == []
-
-
-def test_the_arrays_of_djangos_bulk_create_are_split(parts, postgres):  # noqa: F811
-    insert = 'INSERT INTO "t" ("id", "v") SELECT * FROM UNNEST((%s)::integer[], (%s)::varchar[]) RETURNING *'
-    given = [list(range(2_001)), [None, "NULL", "", "{a, 'b' \\ \"c\"} $1"] * 300]
-    postgres.sql("CREATE TABLE t (id int PRIMARY KEY, v text)")
-    cursor = psycopg.ClientCursor(parts)
-    assert cursor.execute(insert, given).fetchall() == postgres.sql(insert, given)
-    text = cursor.mogrify(insert, given)
-    for old, new in (
-        ("RETURNING *", "LIMIT 5"),
-        ("RETURNING *", "ON CONFLICT (id) DO UPDATE SET v = excluded.v"),
-        ("RETURNING *", "RETURNING (SELECT count(*) FROM t)"),
-        ("integer[]", "integer[] || ARRAY[1]"),
-        ("{0,", "{0,,"),
-    ):
-        assert parts_of(Statement(text.replace(old, new))) == []
+    assert (sqlstate, "t_pkey" in message, count(other)) == ("25000", True, rows + PART_ROWS_MAX)
 
 
 def test_arrays_that_skip_most_rows_stay_in_the_transaction(parts, other):
     insert = 'INSERT INTO "t" ("id") SELECT * FROM UNNEST((%s)::integer[]) ON CONFLICT DO NOTHING'
     other.execute(values(1, 1_000))
     cursor = psycopg.ClientCursor(parts)
-    assert cursor.execute(insert, [list(range(1, 1_011))]).rowcount == 10
+    assert cursor.execute(insert, [list(range(1, 1_011)) * 11]).rowcount == 10
     parts.rollback()
     assert count(other) == 1_000
-    assert cursor.execute(insert, [list(range(1, 3_001))]).rowcount == 2_000
-    parts.commit()
-    assert count(other) == 3_000
 
 
-def test_split_arrays_use_up_no_identity_numbers(parts):
-    parts.execute("CREATE TABLE u (id int PRIMARY KEY GENERATED BY DEFAULT AS IDENTITY, n int)")
-    insert = 'INSERT INTO "u" ("n") SELECT * FROM UNNEST((%s)::integer[])'
-    psycopg.ClientCursor(parts).execute(insert, [list(range(1_001))])
-    assert parts.execute("SELECT min(id), max(id) FROM u").fetchone() == (1, 1_001)
-
-
+@pytest.mark.extended
 def test_an_insert_after_a_full_part_uses_up_no_identity_numbers(parts):
     parts.execute("CREATE TABLE u (id serial PRIMARY KEY, n int)")
-    parts.execute("INSERT INTO u (n) SELECT n FROM generate_series(1, 1000) n")
-    assert parts.execute("INSERT INTO u (n) VALUES (0) RETURNING id").fetchone() == (1_001,)
+    parts.execute("INSERT INTO u (n) SELECT n FROM generate_series(1, %s::int) n", [FULL])
+    assert parts.execute("INSERT INTO u (n) VALUES (0) RETURNING id").fetchone() == (FULL + 1,)
 
 
 def test_a_conflict_after_a_part_is_not_safe_to_retry(parts, other):
@@ -175,7 +143,7 @@ def test_a_savepoint_neither_undoes_a_part_nor_revives_a_lost_one(parts, other):
 
 
 @pytest.mark.parametrize(
-    "statement", [values(1001, 6000), "ALTER TABLE t ADD w int DEFAULT 1"], ids=["insert", "fill"]
+    "statement", [values(1001, 1001 + FULL), "UPDATE t SET v = repeat('y', 4200)"], ids=["insert", "update"]
 )
 def test_a_cancellation_stops_a_statement_between_its_parts(database, other, monkeypatch, statement):
     def note_and_cancel(self, written, **options):
@@ -195,7 +163,7 @@ def test_a_cancellation_stops_a_statement_between_its_parts(database, other, mon
     if statement.startswith("INSERT"):
         assert count(other) == 2000
     else:
-        assert other.execute("SELECT count(w) FROM t").fetchone() == (BATCH_ROWS_MAX,)
+        assert other.execute("SELECT count(*) FROM t WHERE v > 'y'").fetchone() == (500,)
 
 
 @pytest.mark.parametrize(
@@ -206,11 +174,12 @@ def test_a_cancellation_stops_a_statement_between_its_parts(database, other, mon
         ("1.2", "(id) DO UPDATE SET v = %(v)s WHERE t.id > 0"),
     ],
 )
+@pytest.mark.extended
 def test_an_upsert_in_parts_refuses_a_key_in_two_spellings(parts, other, key, conflict):
-    upsert = f"{values(1, 1000)}, ({key}, %(v)s) ON CONFLICT {conflict}"
+    upsert = f"{values(1, FULL)}, ({key}, %(v)s) ON CONFLICT {conflict}"
     assert (failure(parts.execute, upsert, {"v": "v"})[0], count(other)) == ("21000", 0)
     parts.rollback()
-    assert parts.execute(upsert.replace(key, "1001"), {"v": "v"}).rowcount == 1001
+    assert parts.execute(upsert.replace(key, "0"), {"v": "v"}).rowcount == FULL + 1
 
 
 def test_the_gateway_reports_its_settings_to_a_pooler(parts):

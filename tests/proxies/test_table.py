@@ -179,6 +179,7 @@ def claim_of(error, *, is_atomic):
 )
 async def test_gateway(table, monkeypatch, work, target):
     monkeypatch.setattr(loading, "PART_ROWS_MAX", 1)
+    monkeypatch.setattr(loading, "TRANSACTION_ROWS_MAX", 1)
     is_atomic = work is not copy_in_parts
 
     async def call(case):

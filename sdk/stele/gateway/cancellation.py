@@ -69,8 +69,8 @@ class Cancellation:
         self.is_committing = True
 
     @contextmanager
-    def committing_part(self) -> Iterator[None]:
-        """Context manager: defer interruptions while a statement commits one of its parts."""
+    def committing(self, *, is_last: bool = False) -> Iterator[None]:
+        """Context manager: defer interruptions while a statement commits, and end them if that `is_last`."""
         timeout = self._timeout
         deadline_s = None if timeout is None else timeout.when()
         self.begin_commit()
@@ -80,7 +80,8 @@ class Cancellation:
             if not isinstance(error, OutcomeUnknown):
                 self._resume(timeout, deadline_s)
             raise
-        self._resume(timeout, deadline_s)
+        if not is_last:
+            self._resume(timeout, deadline_s)
 
     def _resume(self, timeout: asyncio.Timeout | None, deadline_s: float | None) -> None:
         self._timeout, self.is_committing = timeout, False

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
@@ -10,7 +9,7 @@ from functools import partial
 
 from stele.client.errors import SteleError, counted
 from stele.client.queries.postgres import Part, Statement
-from stele.gateway import column_fills, cursors, search_path, truncation
+from stele.gateway import cursors, search_path, truncation
 from stele.gateway.binary import OIDS, TYPE_NAMES
 from stele.gateway.catalogue import Answer, Catalogue, CatalogueError, Column, Scope, is_catalogue_query
 from stele.gateway.commands import command_of
@@ -27,16 +26,17 @@ from stele.gateway.errors import (
 )
 from stele.gateway.kinds import Kind, classify
 from stele.gateway.limits import PARAMETERS_MAX
-from stele.gateway.parts import ADVICE, check_keys_differ, may_fit_whole, parts_of
+from stele.gateway.parts import ADVICE
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row, memory_bytes_of
 from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
+from stele.gateway.splitting import SplitWrite
 from stele.query.errors import QueryInvalid
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.statement import locks_table, parse, reads_table
 from stele.query.postgres.syntax import Query
-from stele.query.postgres.write_parser import Insert, Write
+from stele.query.postgres.write_parser import Write
 from stele.wire import postgres as wire
 
 
@@ -67,8 +67,6 @@ class Executor:
                 prepared.parameter_oids = prepared.of_cursor.query.parameter_oids
             case Kind.FETCH:
                 prepared.of_cursor = cursors.fetch_of(text)
-            case Kind.DEFINITION if prepared.verb == "ALTER" and self._settings.commits_in_parts:
-                prepared.columns = ()  # A node would refuse to describe an ALTER that continues its fill.
             case Kind.DEFINITION | Kind.WRITE | Kind.QUERY:
                 prepared.is_of_catalogue = is_catalogue_query(text)
         return prepared
@@ -134,7 +132,7 @@ class Executor:
             if (answer := await self._of_catalogue(prepared)) is not None:
                 oids, columns = answer.parameter_oids, tuple(answer.columns)
             else:
-                found = await self._description(self._statement(prepared, ()))
+                found = await self._transactions.describe(self._statement(prepared, ()))
                 oids, columns = [OIDS[each] for each in found.parameters], _columns(found.columns)
             for place, oid in enumerate(oids[: len(prepared.parameter_oids)]):
                 prepared.parameter_oids[place] = prepared.parameter_oids[place] or oid
@@ -174,10 +172,6 @@ class Executor:
             node = None if prepared.kind is Kind.DEFINITION else _syntax(prepared)
             search_path.check_qualified(prepared.text, node, prepared.offset)
         return Statement(prepared.text, parameters, _type_names(prepared), self._settings["TimeZone"])
-
-    async def _description(self, statement: Statement) -> wire.Description:
-        text, _, parameter_types, time_zone = statement
-        return await self._statements.describe(text, parameter_types, time_zone=time_zone)
 
     async def _run(self, portal: Portal, *, is_last: bool) -> AsyncGenerator[Batch, None]:
         prepared, transactions = portal.statement, self._transactions
@@ -257,25 +251,15 @@ class Executor:
         command, in_parts = portal.statement.verb, self._settings.commits_in_parts
         if self._settings[COSIGNED] == "on" and _returns_stored_rows(portal.statement):
             raise Refusal(NOT_SUPPORTED, "RETURNING cannot be cosigned: commit, and then SELECT the rows")
-        if command == "ALTER" and in_parts:
-            await self.begin_write(command, is_whole=is_alone)
-            if (part := await column_fills.add_columns(self._session, statement)) is not None:
-                return part
-        parts = parts_of(statement) if command == "INSERT" and in_parts else []
-        await self.begin_write(command, is_whole=is_alone and not parts)
-        if parts and not may_fit_whole(statement):
-            return await self._insert_parts(portal, parts)
+        await self.begin_write(command, is_whole=is_alone)
+        whole = partial(self._write_whole, portal, statement, is_alone=is_alone)
+        if in_parts and portal.statement.kind is Kind.WRITE:
+            return await SplitWrite(self._session, portal, statement).run(whole)
         try:
-            return await self._write_whole(portal, statement, is_alone=is_alone and not parts)
+            return await whole()
         except SteleError as error:
-            if parts and error.slug in ("query-too-large", "transaction-too-large"):
-                return await self._insert_parts(portal, parts)
-            may_fill = command == "UPDATE" and in_parts and error.slug == "query-too-large"
-            if may_fill and (part := await column_fills.fill_nulls(self._session, statement)) is not None:
-                return part
-            if command == "INSERT" and error.slug == "query-too-large" and parts_of(statement):
-                detail = f"the INSERT has more rows than a transaction takes: split it, or {ADVICE}"
-                raise Refusal(LIMIT_EXCEEDED, detail) from error
+            if error.slug == "query-too-large" and portal.statement.kind is Kind.WRITE:
+                raise Refusal(LIMIT_EXCEEDED, f"{error}; or {ADVICE}") from error
             raise
 
     async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
@@ -283,38 +267,22 @@ class Executor:
         # Only in a transaction can a write be interrupted with a known outcome.
         if is_alone and (self._settings["statement_timeout"] == "0" or defines):
             if portal.statement.columns:  # After the commit, it is too late to refuse the result.
-                _check_unchanged(portal.statement, _columns((await self._description(statement)).columns))
+                _check_unchanged(
+                    portal.statement, _columns((await self._transactions.describe(statement)).columns)
+                )
             part = await transactions.run_alone(statement)
             portal.is_committed = True
             return part
         if defines and self._settings.commits_in_parts:
-            await self._description(statement)  # A mistake in it must not commit the statements before it.
+            await self._transactions.describe(
+                statement
+            )  # A mistake in it must not commit the statements before it.
             return await transactions.write_part(statement)
         if defines and transactions.in_block and not transactions.has_begun:
-            described = await self._description(statement)
+            described = await self._transactions.describe(statement)
             transactions.definition = statement
             return Part((), [], described.command)
         return await transactions.write(statement, is_insert=portal.statement.verb == "INSERT")
-
-    async def _insert_parts(self, portal: Portal, statements: Sequence[Statement]) -> Part:
-        await self._description(statements[0])
-        await self._check_keys_differ(statements)
-        rows, count = [], 0
-        for each in statements:
-            part = await self._transactions.write_part(each)
-            rows += part.rows
-            count += int(str(part.tag).rpartition(" ")[2])
-            self._session.registry.memory.add(portal.rows, memory_bytes_of(part.rows))
-        return part._replace(rows=rows, tag=wire.command_tag("INSERT", count))
-
-    async def _check_keys_differ(self, parts: Sequence[Statement]) -> None:
-        """Refuse a split upsert if two of its parts have the same key. A node sees only one at a time."""
-        if "conflict" not in parts[0].text.lower():
-            return
-        upsert = await asyncio.to_thread(_syntax, _classified(parts[0].text, 0))
-        if isinstance(upsert, Insert) and upsert.on_conflict and upsert.on_conflict.assignments:
-            table = await self._session.ledger.table(upsert.table.name.text)
-            await asyncio.to_thread(check_keys_differ, parts, upsert.on_conflict, table)
 
     def _batch(self, part: Part) -> Batch:
         for warning in part.warnings:

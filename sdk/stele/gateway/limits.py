@@ -48,8 +48,8 @@ A client can therefore always send ROLLBACK.
 """
 
 COPY_ROW_SIZE_BYTES_MAX = 4 << 20
-COPY_BATCH_LENGTH_MAX = 512 << 10
-"""The limit of characters in one batch of COPY FROM. A node accepts requests of up to 2 MiB."""
+BATCH_LENGTH_MAX = 512 << 10
+"""The limit of characters in one batch of rows. A node accepts requests of up to 2 MiB."""
 
 COPY_ATOMIC_LENGTH_MAX = 4 << 20
 """The most characters of COPY FROM data that are assumed to fit in one transaction."""

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from stele.client import Ledger, Unavailable
+from stele.client.schema.effects import entry_of
 from stele.client.tables.key_values import key_of_values
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import INVALID_VALUE, NOT_SUPPORTED, Refusal
@@ -65,6 +66,13 @@ class Session:
     async def tables(self) -> dict[str, TableInfo]:
         """The active tables, by name."""
         return {each.name: each for each in await self.ledger.tables() if each.state == "active"}
+
+    async def table(self, label: str) -> TableInfo:
+        """The active table that PostgreSQL's dialect knows by this name. Raises Refusal."""
+        for each in (await self.tables()).values():
+            if entry_of(each).label == label:
+                return each
+        raise Refusal("42P01", f'relation "{label}" does not exist')
 
     async def constraints(self) -> dict[str, bool]:
         """Whether each constraint of the ledger's tables is deferred, by name."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 
 from pygwire import TransactionStatus
 
@@ -17,11 +17,12 @@ from stele.client.queries.postgres import (
 )
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal, refusal_of
-from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, PART_ROWS_MAX, Tally
+from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, TRANSACTION_ROWS_MAX, Tally
 from stele.gateway.prepared import StatementRegistry
 from stele.gateway.savepoints import Savepoint, Savepoints, too_many_savepoints
 from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings
 from stele.query.syntax.tokens import DEFINING, first_word
+from stele.wire.postgres import Description
 
 NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
@@ -164,10 +165,14 @@ class Transactions:
             ]
             self._statements.now_us = int(str(now_us))
 
+    async def describe(self, statement: Statement) -> Description:
+        text, _, parameter_types, time_zone = statement
+        return await self._statements.describe(text, parameter_types, time_zone=time_zone)
+
     async def run_alone(self, write: Statement) -> Part:
         """Commit a statement as a transaction of its own."""
-        self._cancellation.begin_commit()
-        [part] = [each async for each in self._statements.run(write)]
+        with self._cancellation.committing(is_last=True):
+            [part] = [each async for each in self._statements.run(write)]
         return part
 
     async def write(self, statement: Statement, *, is_insert: bool = False) -> Part:
@@ -176,7 +181,7 @@ class Transactions:
         With the setting stele.commit_in_parts, a transaction that would exceed its size limit is committed
         first, and the write runs in a new transaction.
         """
-        is_full = self._uncommitted.counts["INSERT"] >= PART_ROWS_MAX
+        is_full = self._uncommitted.counts["INSERT"] >= TRANSACTION_ROWS_MAX
         if is_full and self._settings.commits_in_parts and is_insert:
             await self.commit_part()  # An attempt that fails would use up numbers of identity columns.
         had_statements = self._open is not None
@@ -189,10 +194,7 @@ class Transactions:
                 raise
             if not self._settings.commits_in_parts:
                 raise Refusal(LIMIT_EXCEEDED, f"{error}; split the transaction, or {ADVICE}") from error
-            try:
-                await self.commit_part()
-            except TransactionEnded:  # Some limits end the transaction.
-                raise error from None
+            await self.make_room(error)
             return await self._write(statement)
 
     async def write_together(self, statements: Sequence[Statement]) -> None:
@@ -212,21 +214,19 @@ class Transactions:
     async def write_part(self, statement: Statement) -> Part:
         """Commit the transaction so far, and then this statement by itself. For stele.commit_in_parts."""
         await self.commit_part()
-        with self._cancellation.committing_part():
+        with self._cancellation.committing():
             [part] = [each async for each in self._statements.run(statement)]
             written = Tally()
             written.note(part.tag or "")
             self._note_committed(written, is_notable=first_word(statement.text) in DEFINING)
         return part
 
-    async def update_part(self, update: Callable[[], Awaitable[int]]) -> int:
-        """As `write_part`, for a function that commits updates and returns their number."""
-        await self.commit_part()
-        with self._cancellation.committing_part():
-            count, written = await update(), Tally()
-            written.note(f"UPDATE {count}")
-            self._note_committed(written, is_notable=False)
-        return count
+    async def make_room(self, too_large: SteleError) -> None:
+        """Commit the transaction so far, after a write has exceeded a limit. For stele.commit_in_parts."""
+        try:
+            await self.commit_part()
+        except TransactionEnded:  # Some limits end the transaction.
+            raise too_large from None
 
     async def commit_part(self) -> None:
         """Commit the transaction so far. For stele.commit_in_parts."""
@@ -235,9 +235,9 @@ class Transactions:
         written, self._uncommitted = self._uncommitted, Tally()
         if ended is None:
             return
-        with self._cancellation.committing_part(), self._savepoints.ending_part():
+        with self._cancellation.committing(), self._savepoints.ending_part():
             try:
-                await ended.commit()
+                await (ended.commit() if written.statements else ended.abort())
             except TransactionEnded:
                 raise
             except SteleError as error:  # The commit failed, not the next statement: callers must not retry.

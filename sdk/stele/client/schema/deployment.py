@@ -21,6 +21,7 @@ from msgspec.structs import replace
 from stele.client.documents.open_transaction import Transaction
 from stele.client.errors import Conflict, Gone, Invalid, NotFound, SteleError, VersionMismatch
 from stele.client.models import Document, QueryRows
+from stele.client.queries.batches import TOO_LARGE, BatchSize
 from stele.client.queries.postgres import PostgresStatements, Statement
 from stele.client.queries.script import Step
 from stele.client.schema.effects import Effect, Tables, effects_of, has_happened, index_text
@@ -48,7 +49,7 @@ INDEX_POLL_S = 0.1
 _logger = logging.getLogger("stele.client")
 
 _CREATE_RECORDS = f"CREATE TABLE IF NOT EXISTS {RECORDS}"
-_TOO_MUCH = ("query-too-large", "transaction-too-large", "condition-failed")
+_TOO_MUCH = (*TOO_LARGE, "condition-failed")
 
 
 class Target(Protocol):
@@ -338,16 +339,12 @@ class _FileRun:
         self._deployment.on_progress(
             self.placed(f"changing {fill.table.name} in batches, each of which commits")
         )
-        size = BATCH_DOCUMENTS_MAX
-        while batch := await self._next_batch(fill.table.name, begun, size):
-            advanced = replace(begun, after_key=batch[-1].key)
-            record = replace(self._record, begun=advanced)
-            if len(batch) == 1:
-                await self._commit(record, [fill.restricted(batch)])
-            elif not await self._commit_if_small(record, fill.restricted(batch)):
-                size = len(batch) // 2
-                continue
-            begun, size = advanced, min(size + 1 + size // 8, BATCH_DOCUMENTS_MAX)
+        size = BatchSize(BATCH_DOCUMENTS_MAX)
+        while batch := await self._next_batch(fill.table.name, begun, size.rows):
+            with size.trying(len(batch)):
+                advanced = replace(begun, after_key=batch[-1].key)
+                await self._commit(replace(self._record, begun=advanced), [fill.restricted(batch)])
+                begun = advanced
         await self._commit(following)
 
     async def _next_batch(self, table: str, begun: Begun, size: int) -> list[Document]:

@@ -8,13 +8,14 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from stele.client.errors import SteleError, counted
+from stele.client.queries.batches import literal
 from stele.client.queries.postgres import Statement, sqlstate_of
 from stele.gateway import binary, limits
 from stele.gateway.copy.next_part import NextPart
 from stele.gateway.copy.statement import Copy, quoted
 from stele.gateway.errors import Refusal, refusal_of
 from stele.gateway.execution import Executor
-from stele.gateway.parts import PART_ROWS_MAX
+from stele.gateway.parts import PART_ROWS_MAX, TRANSACTION_ROWS_MAX
 from stele.gateway.prepared import Row
 from stele.gateway.session import Session
 from stele.query.postgres import arrays
@@ -97,7 +98,7 @@ class Loader:
         length = sum(map(len, filter(None, values))) + _VALUE_OVERHEAD * len(values)
         self.rows += 1
         self._total_length += length
-        if len(self._waiting) == PART_ROWS_MAX or self.length + length > limits.COPY_BATCH_LENGTH_MAX:
+        if len(self._waiting) == PART_ROWS_MAX or self.length + length > limits.BATCH_LENGTH_MAX:
             await self._write_waiting()
         self._waiting.append(_Line(line, end, values))
         self.length += length
@@ -167,7 +168,7 @@ class Loader:
 
     async def _send(self, lines: list[_Line]) -> None:
         transactions, statement = self._session.transactions, self._insert(lines)
-        is_large = self.rows > PART_ROWS_MAX or self._total_length > limits.COPY_ATOMIC_LENGTH_MAX
+        is_large = self.rows > TRANSACTION_ROWS_MAX or self._total_length > limits.COPY_ATOMIC_LENGTH_MAX
         is_part = is_large and self._session.settings.commits_in_parts
         committed_before, self._last_line_sent = transactions.committed.statements, lines[-1].end
         try:
@@ -199,7 +200,7 @@ class Loader:
 
         A node converts constants when it describes a statement, and reports the position of a bad constant.
         """
-        constants = ["NULL" if each is None else "'" + each.replace("'", "''") + "'" for each in values]
+        constants = [*map(literal, values)]
         text = self._with_values(constants)
         try:
             await self._session.statements.describe(text, time_zone=self._session.settings["TimeZone"])

@@ -33,7 +33,7 @@ class NextPart:
     async def commit(self) -> bool:
         """Commit this batch, which must be valid. Returns whether it committed. Raises OutcomeUnknown."""
         await asyncio.sleep(0)  # An interruption that has waited for the last commit gets its turn.
-        with self._session.cancellation.committing_part():
+        with self._session.cancellation.committing():
             try:
                 await self._transaction.commit()
             except OutcomeUnknown:

@@ -14,6 +14,9 @@ from stele.query.postgres.types import Typed
 from stele.query.syntax import tree
 from stele.query.values.names import fold
 
+STORED_KEY = "stele$key"
+"""A hidden column of every table, with a row's key as it is stored. Writes in batches select rows by it."""
+
 
 class Column(NamedTuple):
     """A named column and the expression that reads it.
@@ -49,6 +52,7 @@ class Range(NamedTuple):
     key: tuple[tree.Node, ...] = ()
     row: tree.Node | None = None
     """The whole row, which is null only where an outer join lacks it."""
+    stored_key: Typed | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,6 +131,8 @@ class Scope:
             if holder is not None and holder.members:
                 name, members = table, (name, *members)
                 table = None
+        if table is not None and name == STORED_KEY and (key := self._range(table, node).stored_key):
+            return key
         columns = self.own.columns if table is None else self._range(table, node).columns
         found = self._bare(name, node) if table is None else only(columns, name, node.at)
         if found is None:

@@ -12,6 +12,7 @@ from stele.query.errors import suggestion
 from stele.query.postgres import casts, functions, mirrors, operators, syntax
 from stele.query.postgres.expressions import ExpressionAnalyzer, joined, shared
 from stele.query.postgres.scopes import (
+    STORED_KEY,
     Column,
     Namespace,
     Range,
@@ -166,8 +167,9 @@ class SourceAnalyzer(ExpressionAnalyzer):
         """Build an existing table's source and columns: its declared fields, or else `key` and `data`."""
         alias = alias or syntax.Alias(entry.label)
         declaration = entry.declaration or Declaration()
-        source = self.source(exact(entry.name, at), alias.name, has_key=not declaration.fields)
-        if source.key is not None:
+        has_key = not declaration.fields or STORED_KEY in self.text  # Plans without the key are faster.
+        source = self.source(exact(entry.name, at), alias.name, has_key=has_key)
+        if source.key is not None and not declaration.fields:
             key = replace(source.key, scoped=True)
             columns = [Column("key", Typed(key, TEXT)), Column("data", self._column(read(source), JSONB))]
             return source, _entry(source, alias, columns, (key,))
@@ -314,7 +316,8 @@ def _entry(
     variables = tuple([each.text for each in (source.name, source.key) if each is not None])
     named = renamed(columns, alias.columns)
     row = None if isinstance(source.expression, tree.Call) else read(source)
-    return Namespace((Range(alias.name, named, variables, tuple(key), row),), named)
+    stored_key = source.key and Typed(replace(source.key, scoped=True), TEXT)
+    return Namespace((Range(alias.name, named, variables, tuple(key), row, stored_key),), named)
 
 
 def _used(side: Namespace, name: str, at: int) -> Typed:
