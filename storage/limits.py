@@ -1,16 +1,33 @@
 """Every bound of the storage package, with its unit in its name."""
 
+from stele.format.limits import TRANSACTION_ROWS_ASSURED, TRANSACTION_ROWS_MAX
 from stele.rules import index_layout
 from stele.rules.changes import RETENTION_DAYS_MAX
 
 PAYLOAD_SIZE_BYTES_MAX = 1 << 20
 """The largest canonical document."""
 
-OPERATIONS_PER_TRANSACTION_MAX = 1_000
-CONDITIONS_PER_TRANSACTION_MAX = 1_000
+OPERATIONS_PER_TRANSACTION_MAX = TRANSACTION_ROWS_MAX
+CONDITIONS_PER_TRANSACTION_MAX = TRANSACTION_ROWS_MAX
+"""The conditions that a client can send with a transaction."""
 
-CONDITIONS_PER_ENTRY_MAX = 4_096
+TRANSACTION_WORK_MAX = 3 * TRANSACTION_ROWS_MAX
+"""The rows and index entries that a transaction writes. Applying so many takes about half a second."""
+
+RUN_WORK_MAX = TRANSACTION_WORK_MAX // 2
+"""The same for a transaction with steps, which every replica applies twice."""
+
+PROVABLE_INDEX_WORK = 2
+"""An entry of a provable index counts as so many, because the next seal hashes it."""
+
+READ_SET_ENTRIES_MAX = TRANSACTION_WORK_MAX + TRANSACTION_ROWS_ASSURED
+"""The conditions of an open transaction: one for each key and unique value that it writes, and some more."""
+
+CONDITIONS_PER_ENTRY_MAX = 32_768
 """Conditions of all transactions in one Raft entry. Transactions beyond that must be repeated."""
+
+LEGACY_CONDITIONS_PER_ENTRY_MAX = 4_096
+"""The same while `Legacy.has_small_transactions`."""
 
 CONDITION_CHANGES_MAX = 4_096
 """The most blocks and revisions that one Raft entry examines to check key ranges for conflicting writes."""

@@ -115,6 +115,13 @@ def pytest_terminal_summary(terminalreporter, config):
 
 
 @pytest.fixture
+def few_rows(monkeypatch):
+    """Limit open transactions and statements to 1,000 rows, for nodes in this process."""
+    for module in ("node.ledger.transaction", "node.service.statements"):
+        monkeypatch.setattr(f"{module}.OPERATIONS_PER_TRANSACTION_MAX", 1_000)
+
+
+@pytest.fixture
 def client_log(caplog):
     """A function that lists the client's log messages. `caplog` also has those of nodes in this process."""
     return lambda: [each.getMessage() for each in caplog.records if each.name == "stele"]

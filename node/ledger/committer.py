@@ -57,8 +57,7 @@ from storage.commands import Command, Steps, Transact, encode_command, join_grou
 from storage.outcomes import Outcome
 
 PENDING_SIZE_BYTES_MAX = 64 << 20
-ENTRY_SIZE_BYTES_MAX = 7 << 20
-"""The largest total size of the commands in one Raft entry. Consensus accepts 8 MiB."""
+ENTRY_SIZE_BYTES_MAX = limits.COMMAND_SIZE_BYTES_MAX
 
 GROUP_COMMANDS_MAX = 1_024
 GROUP_SIZE_BYTES_MAX = 384 << 10

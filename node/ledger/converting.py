@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from node.ledger.committer import CommandTooLarge
 from node.ledger.dropped_columns import DroppedValueSigned, removing, repeated, stale_values, without_fields
+from node.ledger.transaction_size import check_size
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration, quoted
 from stele.rules.redeclaration import dropped_columns
@@ -54,10 +55,11 @@ class Converting:
 
     def converted(self, command: Command) -> Command:
         """The command, with its documents converted to their tables' field types. Raises CommitError."""
-        if type(command) is Steps:
-            return self._steps(command)
         if isinstance(command, Transact):
-            return self._written(command, partial(self.store.declaration, command.ledger))
+            declared = partial(self.store.declaration, command.ledger)
+            found = self._steps(command) if type(command) is Steps else self._written(command, declared)
+            check_size(self.store, found)
+            return found
         if isinstance(command, RequestApproval) and isinstance(command.wanted, Transact):
             declared = partial(self.store.declaration, command.ledger)
             return replace(command, wanted=self._written(command.wanted, declared))

@@ -23,7 +23,7 @@ from stele.backup.mark import RESTORE_MARK
 from stele.format.canonical import canonicalize
 from storage.commands import Operation, Transact
 from storage.database import directory
-from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
+from storage.limits import SCAN_LIMIT_MAX
 from storage.outcomes import Refused
 from storage.store import Store
 from storage.view import View
@@ -143,7 +143,7 @@ class ExpiryPause:
         importing = {each.id.hex() for each in self._store.ledgers() if each.importing}
         after: str | None = ""
         while view is not None and after is not None:
-            page = view.scan(PAUSES_TABLE, after=after, limit=OPERATIONS_PER_TRANSACTION_MAX)
+            page = view.scan(PAUSES_TABLE, after=after, limit=SCAN_LIMIT_MAX)
             ended = [each.key for each in page.revisions if each.key not in importing]
             if ended:
                 deletes = [Operation("delete", PAUSES_TABLE, key, b"", self._stamps.salt()) for key in ended]

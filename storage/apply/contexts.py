@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from stele.format.limits import TRANSACTION_ROWS_ASSURED, TRANSACTION_ROWS_MAX
 from stele.format.names import table_name
 from stele.rules.contexts import is_content
 from stele.rules.system import CONTEXTS_TABLE, kind_of_id
@@ -17,6 +18,12 @@ from storage.apply.system_facts import revision_row
 from storage.apply.transition import Transition
 from storage.journal.blocks import decode_leaf
 from storage.ledger_state import LedgerState
+
+_STRIDE = 1_000_003
+"""A prime above the size of any block, so that its multiples reach each leaf once."""
+
+_ROWS_PER_COST = TRANSACTION_ROWS_MAX // TRANSACTION_ROWS_ASSURED
+"""So many rows of a block count as one in an entry's budget, which must cover a largest block."""
 
 
 def ended_contexts(
@@ -46,7 +53,12 @@ def ended_contexts(
 
 def _has_other_contents(state: LedgerState, transition: Transition, seq: int, going: set[bytes]) -> bool:
     counts_position = transition.legacy.position_keeps_context
-    for index, leaf in enumerate(map(decode_leaf, transition.block(state, seq).leaves)):
+    block, is_legacy = transition.block(state, seq), transition.legacy.has_small_transactions
+    count = len(block.leaf_ends)
+    # Documents tend to be erased in the order of their leaves. A scattered search soon finds one left.
+    for step in range(count):
+        index = step if is_legacy else (state.size + step * _STRIDE) % count
+        leaf = decode_leaf(block.leaf(index))
         table = state.tables[table_name(leaf.table)]
         if not is_content(leaf.table, leaf.key, leaf.op, counts_position=counts_position):
             continue
@@ -54,7 +66,7 @@ def _has_other_contents(state: LedgerState, transition: Transition, seq: int, go
             continue
         row_key, row = revision_row(state, transition, leaf.table, leaf.key, seq, index)
         if row_key not in going:  # The erasure has counted its own rows.
-            transition.erasure_rows_left -= 1
+            transition.erasure_rows_left -= is_legacy or step % _ROWS_PER_COST == 0
             transition.erasure_size_bytes_left -= len(row)
             if transition.erasure_rows_left < 0 or rows.decode_revision(row).erased_by is None:
                 return True

@@ -247,7 +247,10 @@ def refusal(
 
 
 def _conditions_refusal(state: LedgerState, transition: Transition, command: Transact) -> Refused | None:
-    if len(command.conditions) > transition.conditions_left:
+    left = transition.conditions_left
+    if transition.legacy.has_small_transactions:
+        left -= max(0, limits.CONDITIONS_PER_ENTRY_MAX - limits.LEGACY_CONDITIONS_PER_ENTRY_MAX)
+    if len(command.conditions) > left:
         return Refused("overloaded", "concurrent transactions have too many conditions; repeat this one")
     transition.conditions_left -= len(command.conditions)
     for index, condition in enumerate(command.conditions):
@@ -459,7 +462,10 @@ def _index_refusal(
     if index is None or index.progress.state != "ready":
         detail = f"index {name!r} of table {table.name!r} is not ready any more: read again without it"
         return Refused("condition-failed", detail, condition=place)
-    changed = transition.indexes.has_changed(table, index, condition.low, condition.high, read_at)
+    remembers = not transition.legacy.has_small_transactions
+    changed = transition.indexes.has_changed(
+        table, index, condition.low, condition.high, read_at, remembers=remembers
+    )
     if changed is None:
         detail = (
             f"the range of index {name!r} in {table.name!r} cannot be compared with block {read_at}: too "

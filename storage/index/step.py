@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from operator import attrgetter
 
@@ -100,6 +101,8 @@ class IndexStep:
         """Prefixes of the indexes whose stored entries this step has deleted."""
         self._logs: dict[tuple[int, int], _Log] = {}
         self._changes_left = limits.INDEX_CONDITION_CHANGES_MAX
+        self._changed: dict[tuple[bytes, int, int], list[bytes]] = {}
+        """The sorted values that have changed, by an index's prefix and the blocks that bound the changes."""
         self._trees: set[StoredTree] = set()
         self.seals_due: set[int] = set()
         """The ledgers, by number, that need a seal block (new Merkle roots) after the current Raft entry."""
@@ -222,18 +225,23 @@ class IndexStep:
         key = keys.index_progress(index.ledger, index.table, index.number)
         self._batch.put(key, encode_progress(progress))
 
-    def has_changed(self, table: TableState, index: Index, low: bytes, high: bytes, seq: int) -> bool | None:
+    def has_changed(
+        self, table: TableState, index: Index, low: bytes, high: bytes, seq: int, *, remembers: bool
+    ) -> bool | None:
         """Whether a document in a range of an index changed after block `seq`.
 
         A document counts if its old or new values are at least `low` and below `high` (empty: no bound).
         Returns None if unknown: the change log does not reach back to `seq`, or the current Raft entry has
-        used up its budget for reading that log.
+        used up its budget for reading that log. If it `remembers`, further ranges cost none of it.
         """
         if table.last_seq <= seq:
             return False
         if seq + 1 < table.index_log.first_seq or seq < index.progress.ready_seq:
             return None
-        log = self._log(table)
+        if (changed := self._changed.get((index.prefix, seq, table.last_seq))) is not None:
+            at = bisect_left(changed, low)
+            return at < len(changed) and (not high or changed[at] < high)
+        log, changed = self._log(table), []
         if not log.read(seq, table.index_log.changes_total, self._changes_left):
             return None
         for row in log.after(seq):
@@ -245,6 +253,10 @@ class IndexStep:
                 for values in (each.before[place], each.after[place]):
                     if values is None or (values and low <= values and (not high or values < high)):
                         return True
+                    if values:
+                        changed.append(values)
+        if remembers:
+            self._changed[index.prefix, seq, table.last_seq] = sorted(changed)
         return False
 
     def _log(self, table: TableState) -> _Log:

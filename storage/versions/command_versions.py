@@ -9,7 +9,9 @@ proposes RequireVersion, so that an older node that joins later stops there (nod
 
 from __future__ import annotations
 
-from storage.commands import AlterTable, Command, CreateSqlTable, Steps
+from stele.format.limits import TRANSACTION_ROWS_ASSURED
+from storage.commands import AlterTable, Command, CreateSqlTable, Steps, Transact
+from storage.limits import LEGACY_CONDITIONS_PER_ENTRY_MAX
 
 FIRST_VERSION = 3
 """Ledgers, tables, transactions, bulk loads, erasures, seals and the correction of time.
@@ -64,7 +66,7 @@ last write. A source's position does not keep a transaction's context.
 """
 
 STEPS_VERSION = 15
-"""Transactions of definitions and writes, and the member `sql` of a table's entry."""
+"""Transactions of definitions and writes, or of over 1,000 rows, and the member `sql` of a table's entry."""
 
 LATEST_VERSION = STEPS_VERSION
 """The version whose commands and fields this code knows."""
@@ -78,4 +80,9 @@ COMMAND_VERSIONS: dict[type[Command], int] = dict.fromkeys((CreateSqlTable, Alte
 
 def least_version(command: Command) -> int:
     """The lowest version, from COMMON_VERSION on, that applies the command with all of its fields."""
+    if isinstance(command, Transact) and (
+        len(command.operations) > TRANSACTION_ROWS_ASSURED
+        or len(command.conditions) > LEGACY_CONDITIONS_PER_ENTRY_MAX
+    ):
+        return STEPS_VERSION
     return COMMAND_VERSIONS.get(type(command), COMMON_VERSION)

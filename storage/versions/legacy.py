@@ -20,6 +20,7 @@ from storage.versions.command_versions import (
     OWN_AGE_VERSION,
     OWN_STATEMENT_VERSION,
     SHARED_RULES_VERSION,
+    STEPS_VERSION,
     STRICT_VERSION,
     UNIQUE_ID_VERSION,
     WHOLE_RECORD_VERSION,
@@ -82,6 +83,10 @@ class Legacy:
         A transaction's context (application metadata) is erased once all its contents are erased. With this
         flag, the unerased position document keeps the context even after all mirrored rows are erased.
         """
+        self.has_small_transactions = version < STEPS_VERSION
+        """Whether an entry's budgets for conditions and contexts suit only transactions of 1,000 rows."""
+        self.imports_no_steps = version < STEPS_VERSION
+        """Whether an import refuses blocks that share a transaction, and entries with `sql`."""
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:

@@ -636,7 +636,7 @@ def test_an_import_holds_up_other_writes_for_a_moment_at_a_time(
         return import_blocks(*args)
 
     monkeypatch.setattr("storage.apply.machine.import_blocks", counted)
-    monkeypatch.setattr("node.api.v1.imports.OPERATIONS_PER_TRANSACTION_MAX", 4)
+    monkeypatch.setattr("node.api.v1.imports.STEP_ROWS_MAX", 4)
     body = b"\n".join(gzip.decompress(export.read_bytes()).splitlines()[1:])
     assert other.ask("POST", f"/v1/ledgers/{ledger}/import", body).status == 200
     assert any(len(each) > 1 for each in sizes)

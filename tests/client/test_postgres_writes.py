@@ -137,7 +137,7 @@ async def test_protected_rows_keep_their_columns(client, sql):
         assert (await run(sql, f"SELECT * FROM {name}"))[0] == [["1", "5", None]]
 
 
-async def test_the_advice_for_too_many_changes_is_in_this_dialect(sql):
+async def test_the_advice_for_too_many_changes_is_in_this_dialect(sql, few_rows):
     await run(sql, "CREATE TABLE many (id int PRIMARY KEY, n int)")
     for ends in ("1, 1000", "1001, 1001"):
         await run(sql, f"INSERT INTO many SELECT * FROM generate_series({ends})")

@@ -18,7 +18,6 @@ from stele.client import (
     Write,
 )
 from stele.client.documents import read_conditions
-from storage.limits import CONDITIONS_PER_TRANSACTION_MAX
 from tests.client.accounts import credit, debit
 from tests.client.conftest import url_of
 
@@ -93,8 +92,9 @@ def test_the_node_refuses_read_seq_alone(blocking_books, members):
     blocking_books.write_json(json.dumps(body | {"conditions": [{"table": "t", "key": "a"}]}).encode())
 
 
-def test_more_reads_than_conditions_check_the_table(blocking_books):
-    blocking_books.write([Put("t", str(n), {}) for n in range(CONDITIONS_PER_TRANSACTION_MAX - 1)])
+def test_more_reads_than_conditions_check_the_table(blocking_books, monkeypatch):
+    monkeypatch.setattr(read_conditions, "TRANSACTION_ROWS_MAX", 10)
+    blocking_books.write([Put("t", str(n), {}) for n in range(9)])
     reads = list(blocking_books.scan("t"))
     blocking_books.write(WRITES, reads=reads)
     debit(blocking_books)

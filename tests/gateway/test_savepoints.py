@@ -89,11 +89,11 @@ def test_the_journal_lacks_the_statements_that_were_rolled_back(client, database
 
 
 def test_a_rollback_frees_the_limits_of_the_transaction(client):
-    fill = "INSERT INTO t SELECT n, repeat('x', 3000) FROM generate_series(1, 1000) n"
+    fill = "INSERT INTO t SELECT n, repeat('x', 300) FROM generate_series(1, 10000) n"
     assert not errors(client.query(f"BEGIN; SAVEPOINT a; {fill}; ROLLBACK TO a; {fill}; SAVEPOINT b"))
     assert errors(client.query("INSERT INTO t VALUES (0)")) == ["54000"]
     assert not errors(client.query("ROLLBACK TO b; COMMIT"))
-    assert len(ids(client)) == 1000
+    assert len(ids(client)) == 10_000
 
 
 def test_a_rollback_drops_a_waiting_definition(client):
@@ -142,11 +142,11 @@ def test_django_gets_a_refused_rollback_at_its_next_statement(client):
 
 def test_a_savepoint_at_the_start_of_a_part_undoes_its_writes(client):
     client.query(
-        "SET stele.commit_in_parts = on; BEGIN; INSERT INTO t SELECT n FROM generate_series(1, 999) n"
+        "SET stele.commit_in_parts = on; BEGIN; INSERT INTO t SELECT n FROM generate_series(1, 9999) n"
     )
-    client.query("SAVEPOINT a; DELETE FROM t WHERE id = 0; INSERT INTO t VALUES (1000), (1001)")
-    assert not errors(client.query("ROLLBACK TO a; INSERT INTO t VALUES (2000); COMMIT"))
-    assert ids(client) == [*range(1, 1000), 2000]
+    client.query("SAVEPOINT a; DELETE FROM t WHERE id = 0; INSERT INTO t VALUES (10000), (10001)")
+    assert not errors(client.query("ROLLBACK TO a; INSERT INTO t VALUES (20000); COMMIT"))
+    assert ids(client) == [*range(1, 10_000), 20_000]
 
 
 @pytest.fixture

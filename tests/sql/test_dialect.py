@@ -129,7 +129,7 @@ def test_pandas_reads_and_writes(engine, monkeypatch):
     assert pd.read_sql(total, engine, params={"a": "a"}, coerce_float=False)["s"][0] == sum(amounts)
 
 
-def test_a_frame_is_written_whole_or_not_at_all(engine, books):
+def test_a_frame_is_written_whole_or_not_at_all(few_rows, engine, books):
     options = {"if_exists": "append", "index": False}
     with pytest.raises(sa.exc.DataError):
         pd.DataFrame({"account": "a", "amount": ["1", "x"]}).to_sql(
@@ -143,7 +143,7 @@ def test_a_frame_is_written_whole_or_not_at_all(engine, books):
 
 
 @pytest.mark.parametrize(("values", "types"), [(range(1001), None), ([0.5], {"n": sa.Numeric(5, 0)})])
-def test_a_failed_replacement_says_that_the_table_was_dropped(engine, books, values, types):
+def test_a_failed_replacement_says_that_the_table_was_dropped(few_rows, engine, books, values, types):
     pd.DataFrame({"n": [7]}).to_sql("copy", engine, index=False)
     with pytest.raises((sa.exc.DBAPIError, pd.errors.DatabaseError)) as raised:
         pd.DataFrame({"n": values}).to_sql("copy", engine, index=False, if_exists="replace", dtype=types)

@@ -21,8 +21,11 @@ from stele.verify.chain import Chain
 from stele.verify.errors import VerificationError
 from stele.wire.ledgers import Imported
 from storage.commands import Import, ImportedBlock, ImportedRevision
-from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Refused
+
+STEP_ROWS_MAX = 1_000
+STEP_SIZE_BYTES_MAX = 3 << 20
+"""The blocks of an import share a command up to these sizes. A larger block gets a command of its own."""
 
 ROUTES = Routes("ledgers", "/v1/ledgers")
 
@@ -149,9 +152,7 @@ async def import_blocks(
 def exceeds_step(writer: Writer, size_bytes: int, rows: int) -> bool:
     """Whether blocks of this size are too many for one command of an import."""
     portion = writer.committer.pacing.portion
-    return size_bytes > portion(limits.COMMAND_SIZE_BYTES_MAX // 2) or rows > portion(
-        OPERATIONS_PER_TRANSACTION_MAX
-    )
+    return size_bytes > portion(STEP_SIZE_BYTES_MAX) or rows > portion(STEP_ROWS_MAX)
 
 
 def _parsed(body: bytes) -> list[_Parsed]:

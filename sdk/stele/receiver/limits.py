@@ -67,7 +67,7 @@ DEPTH_MAX = JSON_DEPTH_MAX - 5
 
 CHUNK_RECORDS_MAX = 1_000
 CHUNK_FORMER_KEYS_MAX = 1_000
-"""Each former key is a condition. A node takes 1,000 conditions in a transaction."""
+"""Each former key is a condition of the chunk's transaction."""
 CHUNK_SIZE_BYTES = 512 << 10
 """The target size of the records in one transaction. The last record may exceed it."""
 

@@ -8,7 +8,6 @@ import pytest
 from botocore.exceptions import ClientError
 
 from stele.client import BlockingClient, Forbidden, SteleError
-from storage.limits import CONDITIONS_PER_TRANSACTION_MAX
 from tests.node.guarded import Guarded
 from tests.node.qldb.driver import Driver
 
@@ -124,7 +123,7 @@ def test_only_conditions_on_a_key_need_no_read(ledger, send, route):
 @pytest.mark.parametrize(("more", "status"), [(0, 200), (1, 403)])
 def test_key_lookups_cannot_be_merged_into_a_range(send, more, status):
     session = f"sessions/{send('POST', 'sessions').json['session']}"
-    for number in range(CONDITIONS_PER_TRANSACTION_MAX + more):
+    for number in range(1_000 + more):
         assert send("DELETE", f"{session}/tables/acct/documents/k{number}").status == 404
     assert send("PUT", f"{session}/tables/open/documents/k", {}).status == 204
     assert send("POST", f"{session}/commit").status == status

@@ -77,7 +77,7 @@ def test_an_import_ends(node: Guarded, tmp_path: Path, monkeypatch: pytest.Monke
     former.stop()
     blocks = b"".join(line + b"\n" for line in exported.splitlines() if b'"header"' in line)
     token = node.token("mover", "admin")
-    monkeypatch.setattr(imports, "OPERATIONS_PER_TRANSACTION_MAX", 1)  # Each block is committed alone.
+    monkeypatch.setattr(imports, "STEP_ROWS_MAX", 1)  # Each block is committed alone.
     step = (Pacing, "wait_for_stores") if is_waiting else (LedgerActs, "submit")
     after_first(monkeypatch, *step, revocation(node, token))
     assert node.send(token, "POST", f"/v1/ledgers/{name}/import", blocks).slug == "unauthenticated"

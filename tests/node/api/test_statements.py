@@ -83,9 +83,9 @@ def test_a_statement_that_fails_writes_nothing(node: ServedNode) -> None:
         "UPDATE nothing SET n = 1",
     ):
         assert ask(node, statement).slug == "query-invalid", statement
-    many = [{"n": n} for n in range(1001)]
+    many = [{"n": n} for n in range(10_001)]
     refused = ask(node, "INSERT INTO mixed ?", many)
-    assert (refused.slug, "more than 1000 documents" in refused.json["detail"]) == ("query-too-large", True)
+    assert (refused.slug, "more than 10000 documents" in refused.json["detail"]) == ("query-too-large", True)
     assert ask(node, "CREATE TABLE mixed").slug == "condition-failed"
     assert ask(node, "UPDATE mixed SET n = 5 WHERE n = 99").json["rows"] == []
     assert size(node) == before

@@ -13,11 +13,12 @@ from typing import Any, TypeVar
 from stele.client.errors import NotFound, UncheckedReadWarning
 from stele.client.models import Condition, Document, Read, Revision, Unchanged, VersionIs
 from stele.client.transport.write_order import DocumentName
+from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX, TRANSACTION_ROWS_ASSURED, TRANSACTION_ROWS_MAX
 
 R = TypeVar("R", Document, Revision, NotFound)
 
-CONDITIONS_MAX = 1_000
-"""The most preconditions that a node accepts in one transaction."""
+_KEYS_LENGTH_MAX = TRANSACTION_ROWS_ASSURED * DOCUMENT_KEY_SIZE_BYTES_MAX
+"""The most characters in the keys of derived conditions, which share a request with the documents."""
 
 
 class _Origin(weakref.ref[Any]):
@@ -56,7 +57,7 @@ def conditions_of(ledger: str, reads: Sequence[Read], read_seq: int) -> list[Con
             raise unchecked_read()
         _, table, key = origin.document
         found.setdefault((table, key), _condition(read, table, key, read_seq))
-    if len(found) > CONDITIONS_MAX:
+    if len(found) > TRANSACTION_ROWS_MAX or sum(len(key) for _, key in found) > _KEYS_LENGTH_MAX:
         return [Unchanged(table) for table in dict.fromkeys(table for table, _ in found)]
     return list(found.values())
 
