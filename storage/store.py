@@ -14,7 +14,7 @@ from stele.format.names import is_table_id, split_table_id
 from stele.format.state_map import StateProof, key_hash
 from stele.rules.declaration import Declaration
 from stele.rules.errors import RuleBroken
-from stele.rules.names import ProtectedTable, check_name_free, name_protection
+from stele.rules.names import ProtectedTable, check_label_free, check_name_free, name_protection
 from stele.rules.table import IndexDefinition
 from stele.wire.ledgers import Move
 from storage import keys, limits, rows
@@ -23,7 +23,7 @@ from storage.apply.request_expiry import expired_key, key_forgotten
 from storage.apply.transact import key_reused
 from storage.approval_requests import ApprovalRequest, decode_request
 from storage.attachments import StoredFiles, files_table
-from storage.commands import CreateTable, UndropTable
+from storage.commands import AlterTable, CreateSqlTable, CreateTable, UndropTable
 from storage.conversion.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
 from storage.conversion.undated import apply_undated
 from storage.database import directory
@@ -350,13 +350,21 @@ class Store:
             change = before
         raise InvariantBroken(f"table {table!r} of ledger {ledger!r} was never dropped")
 
-    def name_refusal(self, command: CreateTable | UndropTable, at_us: int) -> Refused | None:
-        """Refuse a table name that would shadow a table protected by rules, such as a retention.
+    def name_refusal(self, command: CreateTable | UndropTable | AlterTable, at_us: int) -> Refused | None:
+        """Refuse a table name or label that would shadow a table protected by rules, such as a retention.
 
         Returns None if the name is allowed. Raises LedgerUnknown.
         """
-        found = self.protected_tables(command.ledger, command.table)
         present = self._state(command.ledger).tables.get(command.table)
+        sql = command.sql if isinstance(command, CreateSqlTable | AlterTable) else None
+        if isinstance(command, UndropTable) and present is not None:
+            sql = present.entry.sql
+        label = (sql and sql.label) or command.table
+        others = self.protected_tables(command.ledger, label, by_label=True)
+        others.pop(command.table, None)
+        found = (
+            {} if isinstance(command, AlterTable) else self.protected_tables(command.ledger, command.table)
+        )
         if isinstance(command, UndropTable):
             found.pop(command.table, None)
         elif found and present is not None and present.active:
@@ -364,18 +372,22 @@ class Store:
             return Refused("table-exists", f"table {command.table!r} exists already")
         try:
             check_name_free(command.table, found, at_us)
+            if not isinstance(command, AlterTable) or present is None or present.entry.label != label:
+                check_label_free(label, others, at_us)
         except RuleBroken as error:
             return Refused(error.code, str(error))
         return None
 
-    def protected_tables(self, ledger: str, name: str) -> dict[str, ProtectedTable]:
+    def protected_tables(
+        self, ledger: str, name: str, *, by_label: bool = False
+    ) -> dict[str, ProtectedTable]:
         """Find the tables that match `name` case-insensitively, and whose rules reserve their name.
 
         Such rules include retention and holds. The result is keyed by exact name. Raises LedgerUnknown.
         """
         state, folded, found = self._state(ledger), name.lower(), {}
-        for table in (each for each in state.tables.values() if each.name.lower() == folded):
-            if table.entry.is_protected:
+        for table in state.tables.values():
+            if table.entry.is_protected and (table.entry.label if by_label else table.name).lower() == folded:
                 stem = keys.revisions_of_table(state.number, CATALOGUE_NUMBER) + table.name.encode() + b"\0"
                 _, newest = next(self.engine.scan(stem, keys.end_of(stem)))
                 if kept := name_protection(

@@ -16,10 +16,11 @@ from stele.format.errors import InvalidName
 from stele.format.limits import NAME_LENGTH_MAX
 from stele.format.names import check_table_name
 from stele.rules import declaration
-from stele.rules.declaration import Condition, Declaration, Field, folded
+from stele.rules.declaration import Condition, Declaration, Field, folded, quoted
 from stele.rules.errors import RuleBroken
+from stele.rules.names import check_label_free, name_protection
 from stele.rules.sql import NO_SQL, Sql
-from stele.rules.table import TableEntry
+from stele.rules.table import Table, TableEntry
 
 _RESERVED = ("_stele_", "_index_roots")
 """The beginnings of the names of system tables."""
@@ -76,6 +77,32 @@ def with_names(declared: Declaration, names: Mapping[str, str]) -> Declaration:
     )
 
 
+def sql_with_names(sql: Sql, names: Mapping[str, str]) -> Sql:
+    """Copy a table's properties, giving columns other names."""
+    columns = [replace(each, name=names.get(each.name, each.name)) for each in sql.columns]
+    keys = [
+        replace(key, columns=tuple([names.get(each, each) for each in key.columns]))
+        for key in sql.foreign_keys
+    ]
+    return replace(sql, columns=tuple(columns), foreign_keys=tuple(keys))
+
+
+def with_targets(declared: Declaration, sql: Sql, tables: Mapping[str, str]) -> tuple[Declaration, Sql]:
+    """Copy a table's definition, giving the tables that its foreign keys refer to other names."""
+    references = [replace(each, table=tables.get(each.table, each.table)) for each in declared.references]
+    keys = [replace(each, table=tables.get(each.table, each.table)) for each in sql.foreign_keys]
+    return replace(declared, references=tuple(references)), replace(sql, foreign_keys=tuple(keys))
+
+
+def label_texts(table: str, sql: Sql | None) -> list[str]:
+    """Each stored name that has a label, for people: `column email as mail`."""
+    sql = sql or NO_SQL
+    pairs = [("table", table, sql.label)]
+    pairs += [("column", each.name, each.label) for each in sql.columns]
+    pairs += [("index", each.name, each.label) for each in sql.indexes]
+    return [f"{kind} {quoted(name)} as {quoted(label)}" for kind, name, label in pairs if label]
+
+
 def check_labels(before: TableEntry | None, after: TableEntry, entries: Iterable[TableEntry]) -> None:
     """Raise RuleBroken if a table's new entry makes a name ambiguous, or hides protected contents.
 
@@ -98,11 +125,11 @@ def check_labels(before: TableEntry | None, after: TableEntry, entries: Iterable
         if other.state == "active" and other.label == after.label:
             fact = f"PostgreSQL's dialect knows another table as {after.label!r}"
             raise RuleBroken("table-exists", fact, "rename that table first, or choose another name")
-        # How long a dropped table's retention keeps its name depends on the time (stele.rules.names).
-        is_kept = other.is_protected and (other.state == "active" or other.write_once_seq is not None)
-        if is_kept and folded(other.label) == folded(after.label):
-            fact = f"the name {after.label!r} belongs to a table that is write-once or has other protection"
-            raise RuleBroken("retained", fact, _OTHER_NAME)
+        # Only the leader checks the end of a dropped table's retention, as it does for stored names.
+        if folded(other.label) == folded(after.label) and (
+            kept := name_protection(Table("", other), 0, has_revisions=False)
+        ):
+            check_label_free(after.label, {other.name: kept}, 0)
 
 
 def _check_protected(before: TableEntry, after: TableEntry) -> None:

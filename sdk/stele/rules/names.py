@@ -34,6 +34,16 @@ def name_protection(table: Table, changed_us: int, has_revisions: bool) -> Prote
     return ProtectedTable(table.id, until_us) if entry.keep_days and has_revisions else None
 
 
+def check_label_free(label: str, others: Mapping[str, ProtectedTable], at_us: int) -> None:
+    """Raise RuleBroken if a table known as `label` would hide a protected table from PostgreSQL's dialect.
+
+    `others` are the other protected tables that the dialect knows by this name, ignoring case.
+    """
+    if any(each.until_us is None or each.until_us > at_us for each in others.values()):
+        fact = f"the name {label!r} belongs to a table that is write-once or has other protection"
+        raise RuleBroken("retained", fact, "choose another name")
+
+
 def check_name_free(name: str, namesakes: Mapping[str, ProtectedTable], at_us: int) -> None:
     """Raise RuleBroken if a new table called `name` would hide a protected table from reads.
 

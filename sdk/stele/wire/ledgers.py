@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from stele.query.plan.observed import Observed
 from stele.rules.declaration import Declaration
+from stele.rules.labels import label_texts
 from stele.rules.sql import Sql
 from stele.wire.journal import Departure
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
@@ -160,6 +161,16 @@ class TableInfo(Response, frozen=True):
     write_once_seq: Omitted[Count | None] = None
     warnings: Omitted[list[str] | None] = None
     sql: Omitted[Sql | None] = None
+
+    @property
+    def label(self) -> str:
+        """The name by which PostgreSQL's dialect knows the table. It differs from `name` after a rename."""
+        return (self.sql and self.sql.label) or self.name
+
+    @property
+    def labels(self) -> list[str]:
+        """The stored names that PostgreSQL's dialect knows by a label, such as `column email as mail`."""
+        return label_texts(self.name, self.sql)
 
 
 class TableList(Response, frozen=True):

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Sequence
 from typing import Annotated, Any
 
 from cyclopts import App, Parameter
 
 from stele.cli.options.connection import CONNECTION, SESSION, Connection, Session, Unverified
 from stele.cli.process.exits import complain
-from stele.cli.terminal.output import item_of
+from stele.cli.terminal.output import Printer, item_of
 from stele.client import BlockingClient, LedgerInfo, QueryNotice, TableInfo, local
 
 LEDGER_COLUMNS = ("name", "size", "created_at", "deletion_protection", "id", "importing")
@@ -28,8 +29,15 @@ def table_item(info: TableInfo) -> dict[str, Any]:
     """A table for printing, with its declaration as text only, and only if it has one."""
     item = item_of(info) | {"declaration": None, "closed": info.declaration and info.declaration.closed}
     item.pop("warnings", None)
-    optional = ("declaration", "definitions", "closed", "write_once_seq")
+    item |= {"label": info.label if info.label != info.name else None, "labels": info.labels or None}
+    optional = ("declaration", "definitions", "closed", "write_once_seq", "sql", "label", "labels")
     return {name: value for name, value in item.items() if value is not None or name not in optional}
+
+
+def print_tables(printer: Printer, tables: Sequence[TableInfo]) -> None:
+    """Print a list of tables, with a column for their labels if one has been renamed."""
+    has_labels = any(each.label != each.name for each in tables)
+    printer.items(map(table_item, tables), (*TABLE_COLUMNS, *["label"] * has_labels))
 
 
 def warn_of_single_import(target: BlockingClient, ledger: str) -> None:
@@ -192,7 +200,7 @@ def list_tables(ledger: str, /, *, unverified: Unverified = False, session: Sess
     Dropped tables whose name is in use again are only in information_schema.user_tables (stele query).
     """
     with session.open_unproved("a list of tables", unverified=unverified) as client:
-        session.printer().items(map(table_item, client.ledger(ledger).tables()), TABLE_COLUMNS)
+        print_tables(session.printer(), client.ledger(ledger).tables())
 
 
 @table_app.command(name="show")

@@ -10,6 +10,7 @@ from msgspec import UNSET
 
 from stele.cli.process.exits import InputError
 from stele.format.names import table_name
+from stele.rules.labels import label_texts
 from stele.verify import shape
 from stele.verify.attachment import files_in
 from stele.verify.corrections import named_corrections
@@ -54,6 +55,11 @@ def receipt_item(report: ReceiptReport, policy: TrustPolicy, claim: dict[str, An
             item["revisions"] = [_fact(fact) for fact in facts]
         else:
             item |= _shown(report.proven.revision, report.proven.table_state)
+    entries = [each.index.entry for each in report.ranges] + [report.proven and report.proven.entry]
+    if labels := [
+        text for each in dict.fromkeys(entries) if each for text in label_texts(each.name, each.sql)
+    ]:
+        item["labels"] = labels
     item |= {"checkpoint_size": checkpoint.size, "signed_by": ", ".join(signers)}
     item |= former_keys_item(report.keys_replaced_at)
     if report.existed_at is not None:

@@ -15,6 +15,7 @@ from stele.cli.schema.printing import omissions, script_of
 from stele.client import SteleError
 from stele.client.schema.deployment import Deployment
 from stele.client.schema.files import read_folder
+from stele.client.schema.labels import as_labelled
 from stele.wire.schema_claims import RECORDS
 
 schema_app = App(name="schema", help="Show a ledger's definitions as a script, or apply scripts.")
@@ -30,10 +31,17 @@ def show_schema(
         names = [each.name for each in opened.tables() if each.state == "active" and each.name != RECORDS]
         tables = [opened.table(name) for name in sorted(names)]
         omitted = [f"not in this script: {each}" for each in omissions(opened, client.whoami(), tables)]
+    omitted += [
+        f"not in this script: the stored names of {each.label} ({', '.join(each.labels)})"
+        for each in tables
+        if each.labels
+    ]
     for each in omitted:
         complain(each)
         sys.stdout.write(f"-- {each}\n")
-    sys.stdout.writelines(script_of(tables) if tables else ["-- no tables\n"])  # `apply` refuses empty files.
+    sys.stdout.writelines(
+        script_of(as_labelled(tables)) if tables else ["-- no tables\n"]
+    )  # `apply` refuses empty files.
 
 
 @schema_app.command(name="apply")

@@ -24,7 +24,7 @@ from stele.cli.data.queries import (
     timeout_for,
 )
 from stele.cli.data.query_progress import QueryProgress
-from stele.cli.definitions.ledgers import TABLE_COLUMNS
+from stele.cli.definitions.ledgers import print_tables
 from stele.cli.options.connection import Session
 from stele.cli.options.time_options import as_of_time
 from stele.cli.process.exits import UsageError, complain
@@ -259,6 +259,8 @@ class Shell:
         )
         for check in (info.definitions or [])[len(declared) :]:
             complain(check)
+        if info.labels:
+            complain(f"PostgreSQL's dialect knows {', '.join(info.labels)}")
         if declaration.closed:
             complain("closed: other fields are refused")
         if info.write_once_seq is not None:
@@ -294,7 +296,7 @@ class Shell:
 
     def _list_tables(self) -> None:
         self.tables = self._active_tables()
-        self._printer().items(self._ledger.tables(), TABLE_COLUMNS)
+        print_tables(self._printer(), self._ledger.tables())
 
     def _set_timeout(self, seconds: str = "") -> None:
         if seconds and not (re.fullmatch(r"[0-9]+(\.[0-9]+)?", seconds) and float(seconds) <= TIMEOUT_S_MAX):

@@ -7,6 +7,9 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
+from stele.client.schema.labels import as_labelled
 from stele.gateway.catalogue.messages import Contents
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output
@@ -83,7 +86,8 @@ class Rows:
     """
 
     def __init__(self, contents: Contents) -> None:
-        self.contents = contents
+        writable = frozenset(each.label for each in contents.tables if each.name in contents.writable)
+        self.contents = contents = replace(contents, tables=as_labelled(contents.tables), writable=writable)
         self.of: defaultdict[str, list[Row]] = defaultdict(list)
         self.texts: dict[tuple[str, int, int], str] = {}
         self.relations: dict[tuple[str, str], int] = {}
@@ -186,7 +190,7 @@ class Rows:
         columns = [
             _Column(
                 each.name, of_column(each).described, each.not_null or each.name in key,
-                self._default(info.name, each), each.notes.identity,
+                self._default(info, each), each.notes.identity,
             )
             for each in declaration.fields
         ]  # fmt: skip
@@ -194,11 +198,11 @@ class Rows:
             columns, key = [_Column("key", TEXT, not_null=True), _Column("data", JSONB)], ("key",)
         return _Table(info, self._oid(info.id), columns, key, self._oid(info.id, "key"))
 
-    def _default(self, table: str, field: Field) -> str:
+    def _default(self, table: TableInfo, field: Field) -> str:
         if (identity := field.notes.identity) is None:
             return as_shown(field, self.contents.settings.get("TimeZone", "UTC")).plain_default
         schema = "" if "public" in self.contents.schemas else "public."
-        sequence = quote_ident(sequence_name(table, field.name)).replace("'", "''")
+        sequence = quote_ident(sequence_name(table.name, field.name, table.sql)).replace("'", "''")
         return f"nextval('{schema}{sequence}'::regclass)" if identity.kind == "serial" else ""
 
     def _shown(self, table: _Table) -> str:
@@ -242,7 +246,7 @@ class Rows:
                 self._add_sequence(table, number, column, column.identity)
 
     def _add_sequence(self, table: _Table, number: int, column: _Column, identity: Identity) -> None:
-        name = sequence_name(table.info.name, column.name)
+        name = sequence_name(table.info.name, column.name, table.info.sql)
         oid = self._oid(table.info.id, "sequence", column.name)
         fitting = next(each for each, most in MAXIMA.items() if most >= identity.most)
         kind = column.type.name if column.generation else fitting
