@@ -31,6 +31,7 @@ from storage.check.findings import (
 )
 from storage.check.fsck.indexes import check_indexes
 from storage.check.fsck.journal import JournalCheck, check_journal
+from storage.check.fsck.orphans import check_orphans
 from storage.check.fsck.records import check_records, stored_uses
 from storage.check.fsck.revisions import check_revisions
 from storage.check.fsck.scratch import scratch_rows
@@ -202,6 +203,7 @@ def _check_ledger(
             check_ledger(blocks, progress)
         if report.findings_total == earlier_findings:
             check_settings(engine, report, progress, name, row)
+            check_orphans(engine, report, progress, name, row)
     except StorageFailed as error:
         report.add(f"ledger {name!r}", str(error))
     except OSError as error:

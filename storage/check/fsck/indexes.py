@@ -45,6 +45,10 @@ def check_indexes(
 
 def indexed_tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableState]:
     """Yields the tables with indexes, and the system tables, which may store index roots."""
+    return (each for each in stored_tables(engine, ledger) if each.indexes or each.entry.system)
+
+
+def stored_tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableState]:
     prefix = keys.current_of_table(ledger.number, CATALOGUE_NUMBER)
     for key, value in engine.walk(prefix, keys.end_of(prefix)):
         try:
@@ -52,8 +56,7 @@ def indexed_tables(engine: Engine, ledger: rows.LedgerRow) -> Iterator[TableStat
             table = catalogue_table(engine, ledger, name, rows.decode_current(value))
         except (InvariantBroken, RuleBroken, ValueError):
             continue  # Reported by the pass over revisions.
-        if table.indexes or table.entry.system:
-            yield table
+        yield table
 
 
 def _load_progress(engine: Engine, report: FsckReport, name: str, index: Index) -> None:
