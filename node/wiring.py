@@ -77,7 +77,7 @@ from node.service.proofs import Proofs
 from node.service.query_limits import QueryLimits
 from node.service.query_workers import QueryWorkers
 from node.service.range_proofs import RangeProofs
-from node.service.schema.declaring import Declaring
+from node.service.schema.changes import SchemaChanges
 from node.service.statements import Statements
 from node.service.uploads import Uploads
 from node.service.views import Views
@@ -304,8 +304,8 @@ class Services:
             QueryLimits(self.config.query_timeout_max_s, self.config.strict_query_limits)
         )
         self.uploads = Uploads(self.writer, self.quotas, self.disk_space)
-        self.declaring = Declaring(self.writer)
-        self.statements = Statements(self.views, self.writer, self.workers, self.declaring)
+        self.schema_changes = SchemaChanges(self.writer)
+        self.statements = Statements(self.views, self.writer, self.workers, self.schema_changes)
         self.cosigned_answers = CosignedAnswers(
             self.config.node_id,
             self.views,

@@ -10,9 +10,13 @@ from node import limits
 
 if TYPE_CHECKING:
     from node.ledger.buffered_writes import Mark
+    from node.ledger.pending import Pending
 
-OF_STATEMENT = limits.SAVEPOINTS_MAX
-"""The number of the savepoint that makes a statement atomic. Clients' savepoints have lower numbers."""
+OF_DEFINITION = limits.SAVEPOINTS_MAX
+"""The number of the savepoint that makes a definition atomic. Clients' savepoints have lower numbers."""
+
+OF_STATEMENT = OF_DEFINITION + 1
+"""The number of the savepoint that makes a write atomic, which may be a step of a definition."""
 
 _ENTRY_SIZE_BYTES = 200
 """The approximate memory of an entry of the undo log, without its key and document."""
@@ -29,6 +33,7 @@ class Totals(NamedTuple):
     writes: Mark
     size_bytes: int
     replaced: tuple[str, str, bytes] | None
+    pending: Pending
 
 
 @dataclass(slots=True)
@@ -98,7 +103,7 @@ class Savepoints:
 
     def _trim(self) -> None:
         # The entries of a running statement mostly repeat others, and vanish when it ends.
-        while self.size_bytes > limits.SAVEPOINTS_SIZE_BYTES_MAX and self._stack[-1].number != OF_STATEMENT:
+        while self.size_bytes > limits.SAVEPOINTS_SIZE_BYTES_MAX and self._stack[-1].number < OF_DEFINITION:
             self.forget_oldest()
 
     def _pop(self, place: int) -> Savepoint:

@@ -1,4 +1,4 @@
-"""A transaction before its commit: reads of a snapshot, and buffered writes.
+"""A transaction before its commit: reads of a snapshot, buffered writes and definitions.
 
 The snapshot is a block (`read_seq`), so nothing is locked. The command that commits the writes has the read
 set as conditions, which makes transactions serializable.
@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from operator import attrgetter
@@ -19,8 +20,9 @@ from node.ledger.buffered_writes import BufferedWrites
 from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
 from node.ledger.dropped_columns import without_fields
 from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, SurveyedValues
+from node.ledger.pending import Definition, Pending, PendingView, Writes, Written
 from node.ledger.read_set import ReadSet, TransactionTooLarge
-from node.ledger.savepoints import OF_STATEMENT, Savepoints, Totals
+from node.ledger.savepoints import OF_DEFINITION, OF_STATEMENT, Savepoints, Totals
 from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
 from node.stamps import Stamps
 from stele.format.block import statements_information
@@ -38,12 +40,14 @@ from storage.errors import TableDropped, TableUnknown
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
 from storage.key_survey import KeySurvey
-from storage.ledger_state import CATALOGUE_TABLE
-from storage.limits import OPERATIONS_PER_TRANSACTION_MAX, SCAN_SIZE_BYTES_MAX
+from storage.ledger_state import CATALOGUE_TABLE, TableState
+from storage.limits import OPERATIONS_PER_TRANSACTION_MAX, SCAN_SIZE_BYTES_MAX, STEPS_MAX
 from storage.scans import Sifted
 from storage.view import Content, Page, Revision, View
 
 _key_of = attrgetter("key")
+_NO_DEFINITIONS = Pending()
+_COPIED_WRITE_SIZE_BYTES = 40
 
 
 class TransactionFull(Exception):
@@ -116,7 +120,11 @@ class Transaction:
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None
         """The value of now() in PostgreSQL's dialect: the time of the transaction's first such statement."""
-        self._view = view
+        self.numbers: dict[tuple[str, str], int] = {}
+        """The next values of the serial columns of new tables, by provisional table id and column."""
+        self.snapshot = self._view = view
+        self._pending = _NO_DEFINITIONS
+        self._provisional = 0
         self._reads = ReadSet()
         self.savepoints = Savepoints()
         self._writes = BufferedWrites(self.savepoints)
@@ -141,7 +149,7 @@ class Transaction:
 
     @property
     def view(self) -> View:
-        """The snapshot, without the transaction's writes.
+        """The snapshot with the transaction's definitions, but without its writes.
 
         Reads of it are not added to the read set.
         """
@@ -149,8 +157,72 @@ class Transaction:
 
     @property
     def only_reads(self) -> bool:
-        """Whether it has no writes, and so needs no commit."""
-        return self._writes.operations == 0
+        """Whether it has no writes and no definitions, and so needs no commit."""
+        return self._writes.operations == 0 and not self._pending.steps
+
+    @property
+    def only_defines(self) -> bool:
+        return self._writes.operations == 0 and bool(self._pending.steps)
+
+    @property
+    def pending(self) -> Pending:
+        return self._pending
+
+    @pending.setter
+    def pending(self, pending: Pending) -> None:
+        if pending is self._pending:
+            return
+        self._pending = pending
+        self._view = PendingView(self.snapshot, pending) if pending.tables else self.snapshot
+        self._reads.unstored = {
+            *pending.indexes,
+            *[(each, None) for each in pending.tables if self.is_new(each)],
+        }
+        self._declarations.clear()
+        self._write_once.clear()
+
+    def is_new(self, table: str) -> bool:
+        """Whether the transaction creates the table, whose id is therefore provisional."""
+        return table in self._pending.tables and self._pending.tables[table].number > self.read_seq
+
+    def is_unused(self, table: str) -> bool:
+        """Whether a table has never had a row. This is not added to the read set."""
+        is_written = any(self._writes.of(table).steps.values())
+        return not is_written and (self.is_new(table) or not self._view.table_use(table).revisions)
+
+    def provisional_seq(self) -> int:
+        """A number that stands for the block of a definition until the commit."""
+        self._provisional += 1
+        return self.read_seq + self._provisional
+
+    def define(self, command: Definition, table: TableState) -> None:
+        """Add a definition, which gives `table` its entry. It ends the current step of writes."""
+        pending = self._pending
+        steps = pending.steps
+        if any(self._writes.of_step(self._writes.step)):
+            steps += (Writes(self._writes.end_step(), len(self._statements)),)
+        if len(steps) >= STEPS_MAX:
+            raise TransactionTooLarge(f"a transaction may have {STEPS_MAX} steps: split it")
+        if not table.active:
+            self._writes.forget(table.name)
+        indexes = {
+            (name, index): validation
+            for (name, index), validation in pending.indexes.items()
+            if name != table.name or index in table.indexes
+        }
+        tables = {**pending.tables, table.name: table}
+        self.pending = replace(pending, steps=(*steps, command), tables=tables, indexes=indexes)
+
+    def take_definition(self, table: str, kinds: tuple[type[Definition], ...]) -> Definition | None:
+        """Remove and return the last step, if it is such a definition of a table and no write follows it."""
+        last = self._pending.steps[-1] if self._pending.steps else None
+        if not isinstance(last, kinds) or last.table != table or any(self._writes.of_step(self._writes.step)):
+            return None
+        self.pending = replace(self._pending, steps=self._pending.steps[:-1])
+        return last
+
+    def copy_writes(self, tables: Collection[str]) -> Written:
+        return {each: dict(payloads) for each in tables if (payloads := self._writes.payloads(each))}
 
     @property
     def written(self) -> set[tuple[str, str]]:
@@ -161,6 +233,9 @@ class Transaction:
     def size_bytes(self) -> int:
         """Approximate memory use."""
         writes_size_bytes = self._writes.size_bytes + sum(each.overlays_size_bytes for each in self._writes)
+        if self._pending.steps:
+            copied = sum(len(rows) for each in self._pending.validated for rows in each.written.values())
+            writes_size_bytes += _COPIED_WRITE_SIZE_BYTES * copied
         return self._size_bytes + writes_size_bytes + self._reads.size_bytes + self.savepoints.size_bytes
 
     @property
@@ -177,7 +252,7 @@ class Transaction:
 
     def restart(self, view: View, reads: ReadSet) -> None:
         """Replace the snapshot and the read set. Everything in `reads` must be unchanged in `view`."""
-        self._view, self._reads = view, reads
+        self.snapshot, self._view, self._reads = view, view, reads
 
     def get(self, table: str, key: str) -> Document | None:
         """A document; None if it does not exist, is deleted, or its content is erased."""
@@ -321,7 +396,10 @@ class Transaction:
             count = _fitting(documents, limit, size_bytes_max)
             if count < len(documents):
                 documents, end = documents[:count], placed[count - 1][0]
-        if end is None or documents:
+        if (table, index) in self._pending.indexes:  # The commit checks for concurrent duplicates.
+            for each in page.revisions:
+                self.remember_key(table, each.key)
+        elif end is None or documents:
             reached = None if end is None else documents[-1].payload
             self.remember_index(table, index, low, high, reached, descending=descending)
         return IndexedPage(documents, end)
@@ -348,7 +426,7 @@ class Transaction:
         for each in self._view.indexes(table):
             if each.name == index and each.provable:
                 definition = IndexDefinition(index, each.created_seq, each.fields, each.unique, sum=each.sum)
-                return provable_of(definition, self._declarations[table])
+                return provable_of(definition, self._view.declaration(table))
         return None
 
     def writes_to(self, table: str) -> bool:
@@ -409,19 +487,33 @@ class Transaction:
         finally:
             self.savepoints.release(OF_STATEMENT)
 
+    @contextmanager
+    def atomically(self) -> Iterator[None]:
+        """Undo the definitions and writes in the `with` block if it fails."""
+        self.set_savepoint(OF_DEFINITION)
+        try:
+            yield
+        except BaseException as error:
+            if not self.roll_back_to(OF_DEFINITION):
+                raise TransactionTooLarge(
+                    "the open transactions use too much memory, so this one has ended"
+                ) from error
+            raise
+        self.savepoints.release(OF_DEFINITION)
+
     def set_savepoint(self, number: int) -> None:
         """Set a savepoint, and release those with this number or a higher one."""
         counts = len(self._table_ids), len(self._statements), self._writes.mark()
-        self.savepoints.set(number, Totals(*counts, self._size_bytes, self._replaced))
+        self.savepoints.set(number, Totals(*counts, self._size_bytes, self._replaced, self._pending))
 
     def roll_back_to(self, number: int) -> bool:
-        """Undo the writes and statements since a savepoint, and remove it. False if it is unknown.
+        """Undo all statements since a savepoint, and remove it. False if it is unknown.
 
         The read set stays, because the client may act on what it has read since the savepoint.
         """
         if (savepoint := self.savepoints.take(number)) is None:
             return False
-        tables, statements, mark, self._size_bytes, self._replaced = savepoint.totals
+        tables, statements, mark, self._size_bytes, self._replaced, self.pending = savepoint.totals
         self._writes.roll_back(mark, savepoint.earlier)
         for table in [*self._table_ids][tables:]:
             del self._table_ids[table]
@@ -441,7 +533,7 @@ class Transaction:
 
         Deleting a missing document does nothing.
         """
-        if table not in self._table_ids:
+        if table not in self._table_ids or table not in self._declarations:
             self._table_ids[table] = "" if table in self._created else self._open_table(table)
         before = self._writes.payloads(table).get(key)
         self._writes.discard(table, key)
@@ -496,7 +588,7 @@ class Transaction:
             operations.append(Operation("put", *self._replaced, stamps.salt()))
             signatures.append(None)
         salts = [operation.salt for operation in operations]
-        information = statements_information(self._statements, salts) if self._statements else b""
+        information = self._information(len(self._statements), salts)
         return Transact(
             self._view.ledger,
             b"",
@@ -511,6 +603,28 @@ class Transaction:
             table_ids=tuple(filter(None, self._table_ids.values())),
             information=information,
             signed=tuple(signatures) if any(signatures) else (),
+        )
+
+    def draft_of(self, step: Writes, stamps: Stamps) -> Transact:
+        """The command for a step of writes that a definition has ended."""
+        operations = tuple(
+            [
+                Operation("delete" if payload is None else "put", table, key, payload or b"", stamps.salt())
+                for table, key, payload in self._writes.of_step(step.number)
+            ]
+        )
+        information = self._information(step.statements, [each.salt for each in operations], step.number)
+        return Transact(self._view.ledger, b"", 0, "", operations, information=information)
+
+    def _information(self, end: int, salts: list[bytes], step: int | None = None) -> bytes:
+        """The record of the statements of a step of writes, by default the last. They end before `end`."""
+        ended = [each for each in self._pending.steps if isinstance(each, Writes)]
+        start = max([each.statements for each in ended if step is None or each.number < step], default=0)
+        statements = self._statements[start:end]
+        return (
+            statements_information(statements, salts)
+            if statements and (salts or not self._pending.steps)
+            else b""
         )
 
     def writes_same(self, after: View, documents: Collection[tuple[str, str]]) -> bool:

@@ -21,7 +21,8 @@ from node.qldb.strand import Strands
 from node.query.ion_codec import IonCodec, row_of
 from node.query.messages import Answer, StatementRequest, Write
 from node.query.qldb_blocks import MakeInformation, Written, parameter
-from node.service.schema.changes import changed_table, check_name, command_of
+from node.service.schema.changes import changed_table, command_of
+from node.service.schema.steps import check_name
 from node.service.sender import Sender
 from node.service.statements import Statements
 from node.service.views import Views

@@ -172,7 +172,7 @@ def prepare(
             statement,
             [each.name for each in tables if each.may_read and not each.is_dropped],
             [each.name for each in tables if each.may_write and not each.is_dropped],
-            {each.name: each.indexes for each in tables},
+            {each.name: each.readable_indexes for each in tables},
             codec_named(codec_name).literals,
             dropped=[each.name for each in tables if each.may_read and each.is_dropped],
             strict=strict,

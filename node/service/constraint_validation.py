@@ -17,11 +17,10 @@ from stele.rules.conditions import terms_of
 from stele.rules.declaration import Check, Declaration, Reference, folded
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
-from stele.rules.index_layout import Document, is_rekeyed, key_in, layout_of
+from stele.rules.index_layout import Document, key_in, layout_of
 from stele.rules.keys import check_key
 from stele.rules.references import with_keys
-from stele.rules.table import TableEntry
-from storage.index.reading import IndexInfo
+from stele.rules.table import IndexDefinition, TableEntry
 from storage.journal.blocks import Journal, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.view import View
@@ -65,16 +64,25 @@ class _Holders:
         self._buckets: defaultdict[int, bytearray] = defaultdict(bytearray)
         self.count = 0
 
-    def add(self, values: object, key: str) -> list[str]:
+    def find(self, values: bytes) -> list[str]:
+        """The keys of the documents whose indexed values have the same hash."""
+        bucket, mark = self._place(values)
+        return (
+            [each.partition(b"\n")[0].decode() for each in bucket.split(mark)[1:]] if mark in bucket else []
+        )
+
+    def add(self, values: bytes, key: str) -> list[str]:
         """Add a document's indexed values; return the keys of other documents with the same hash."""
-        rest, number = divmod(hash(values), _HOLDER_BUCKETS)
-        # Keys have no control characters.
-        bucket, mark, own = self._buckets[number], b"\n%x\t" % rest, key.encode()
-        known = [each.partition(b"\n")[0] for each in bucket.split(mark)[1:]] if mark in bucket else []
-        if own not in known:
+        known = self.find(values)
+        if key not in known:
+            (bucket, mark), own = self._place(values), key.encode()
             bucket += mark + own
             self.count += 1 + len(own) // _KEY_UNIT_SIZE_BYTES
-        return [each.decode() for each in known if each != own]
+        return [each for each in known if each != key]
+
+    def _place(self, values: bytes) -> tuple[bytearray, bytes]:
+        rest, number = divmod(hash(values), _HOLDER_BUCKETS)
+        return self._buckets[number], b"\n%x\t" % rest  # Keys have no control characters.
 
 
 class Validation:
@@ -84,13 +92,21 @@ class Validation:
     """
 
     def __init__(
-        self, view: View, before: Declaration | None, entry: TableEntry, dropped: View | None = None
+        self,
+        view: View,
+        before: Declaration | None,
+        entry: TableEntry,
+        dropped: View | None = None,
+        unique: IndexDefinition | None = None,
     ) -> None:
         """Prepare to check a change of a table's declaration from `before` to that of `entry`.
 
         For a dropped table, `dropped` is the last view that has the table. Only its references are checked.
+        With `unique`, the values of that index are checked, too.
         """
-        self._table = table = entry.name
+        self.table = entry.name
+        self.subject: object = None
+        """What is validated, if that does not depend on uncommitted writes. Another request can resume it."""
         self._wanted = wanted = with_keys(entry)
         unproven = _unproven(before, wanted or Declaration())
         self._entry = replace(
@@ -105,11 +121,7 @@ class Validation:
         self._dropped = dropped
         self._rules = rules_of(unproven)
         self._lower_names = {each.name.lower() for each in unproven.fields}
-        self.unique = [
-            each
-            for each in ([] if dropped else unique_indexes(view, table))
-            if is_rekeyed(each.fields, before, wanted)
-        ]
+        self.unique = unique
         self._holders = _Holders()
         self._found_targets: set[tuple[str, str]] = set()
         self._after: str | None = ""
@@ -126,9 +138,9 @@ class Validation:
         """
         if self._after is not None:
             documents, after = (self._dropped or view).contents(
-                self._table, "", self._after, _PAGE_DOCUMENTS, limits.QUERY_PAGE_SIZE_BYTES
+                self.table, "", self._after, _PAGE_DOCUMENTS, limits.QUERY_PAGE_SIZE_BYTES
             )
-            self._check(view, documents)
+            self.check(view, documents)
             self._after = after
             return
         marker, keys, seq = f'"table":"{table_id}"'.encode(), dict[str, None](), self.seq
@@ -141,7 +153,7 @@ class Validation:
                 self._after, self.seq, self.restarts = "", view.seq, self.restarts + 1
                 self._found_targets.clear()
                 return
-        self._check(view, [(key, payload) for key in keys if (payload := self._content(view, key))])
+        self.check(view, [(key, payload) for key in keys if (payload := self._content(view, key))])
         self.seq = seq
 
     def _changes_target(self, encoded: bytes) -> bool:
@@ -152,10 +164,11 @@ class Validation:
         )
 
     def _content(self, view: View, key: str) -> bytes:
-        found = view.get(self._table, key)
+        found = view.get(self.table, key)
         return b"" if found is None or found.erased_by is not None else found.payload
 
-    def _check(self, view: View, documents: Iterable[tuple[str, bytes]]) -> None:
+    def check(self, view: View, documents: Iterable[tuple[str, bytes]]) -> None:
+        """Validate documents. Raises as `step`."""
         rules, exists = self._rules, partial(self._exists, view)
         for key, payload in documents:
             try:
@@ -167,8 +180,12 @@ class Validation:
                     put.check(exists)
             except ConstraintViolated as error:
                 raise InvalidDocument(key, error) from None
-            for index in self.unique:
-                self._check_unique(view, index, key, payload)
+            if self.unique is not None:
+                self._check_unique(view, self.unique, key, payload)
+
+    def holders(self, values: bytes) -> list[str]:
+        """The keys of the documents that may have these encoded values in the unique index."""
+        return self._holders.find(values)
 
     def _members(self, payload: bytes) -> dict[str, Any]:
         """Decode the members of a document that can break a rule. Names match in any letter case."""
@@ -181,20 +198,20 @@ class Validation:
     def _exists(self, view: View, table: str, key: str) -> bool:
         if (table, key) in self._found_targets:
             return True
-        source = self._dropped if self._dropped and table == self._table else view
+        source = self._dropped if self._dropped and table == self.table else view
         if (found := source.get(table, key)) is None or found.op != "put":
             return False
         if len(self._found_targets) < _TARGETS_KEPT_MAX:
             self._found_targets.add((table, key))
         return True
 
-    def _check_unique(self, view: View, index: IndexInfo, key: str, payload: bytes) -> None:
-        document, layout = Document(payload), layout_of(index.fields, self._wanted)
-        values = [document.value_at(path) for path in layout.paths]
+    def _check_unique(self, view: View, index: IndexDefinition, key: str, payload: bytes) -> None:
+        layout = layout_of(index.fields, self._wanted, self._entry.sql)
+        values = layout.values_in(Document(payload))
         if None in values:
             return
         encoded = encode(layout.typed(values))
-        for other in self._holders.add((index.name, encoded), key):
+        for other in self._holders.add(encoded, key):
             # The other document may have changed since.
             if (now := self._content(view, other)) and key_in(layout, now) == encoded:
                 raise Duplicate(index.name, (other, key))
@@ -211,7 +228,8 @@ def _unproven(before: Declaration | None, wanted: Declaration) -> Declaration:
     needed = {*map(folded, wanted.primary_key)}
     if is_stricter or needed & changed:
         return wanted
-    checks = [each for each in wanted.checks if each not in before.checks or _names(each) & changed]
+    conditions = {each.condition for each in before.checks}
+    checks = [each for each in wanted.checks if each.condition not in conditions or _names(each) & changed]
     known = {(each.fields, each.table) for each in before.references}
     references = [
         each for each in wanted.references if (each.fields, each.table) not in known or _names(each) & changed
@@ -225,7 +243,3 @@ def _names(rule: Check | Reference) -> set[str]:
     """The top-level fields that a rule reads."""
     paths = [each.path for each in terms_of(rule.condition)] if isinstance(rule, Check) else rule.fields
     return {folded(path[0]) for path in paths if path}
-
-
-def unique_indexes(view: View, table: str) -> list[IndexInfo]:
-    return [each for each in view.indexes(table) if each.unique and each.state != "failed"]

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from node.access.roles import Principal
+from node.ledger.pending import PendingView
 from node.ledger.transaction import Transaction
 from node.query.execution import schemas_of
 from node.query.in_node import with_linked
@@ -75,6 +76,8 @@ def hold_tables(
             form = table if transaction is None else written if transaction.writes_to(name) else watched
             # The number is that of the newest block, without the writes of an open transaction.
             is_counted = transaction is None and view.is_as_now(name, created_seq) and not view.is_incomplete
+            if names is None and transaction is not None and transaction.is_unused(name):
+                form = replace(form, is_unused=True)
             found.append(
                 replace(
                     form, may_read=may_read, may_write=may_write, documents=documents, is_counted=is_counted
@@ -154,6 +157,9 @@ def _held_schema(view: View) -> _Schema:
 def _forms(view: View, info: TableInfo) -> _Forms:
     ready = view.hold_indexes(info.name) if info.state == "active" else []
     indexes = tuple([_with_contents(view, info.name, each) for each in ready])
+    if isinstance(view, PendingView) and info.state == "active":
+        pending = [each for each in view.indexes(info.name) if each.state == "pending"]
+        indexes += tuple([Index(each.name, each.fields, each.unique, is_pending=True) for each in pending])
     table = Table(_for_statements(info.entry), indexes, is_beside_source=view.table(SOURCE_TABLE) is not None)
     return _Forms(
         info.created_seq,

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Awaitable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
 from itertools import pairwise
 from typing import NamedTuple
 
-from msgspec import UNSET
 from msgspec.json import decode
 from msgspec.structs import replace
 
@@ -25,10 +24,8 @@ from node.query.messages import Answer, StatementRequest, Write
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import AllTables, QueryWorkers, TakeRows
 from node.service.referencing import check_actions
-from node.service.schema.changes import SchemaChanges, row_of, show_block
+from node.service.schema.changes import OVERTAKEN, SchemaChanges, row_of, show_block
 from node.service.schema.claims import SchemaClaims
-from node.service.schema.counters import Counters
-from node.service.schema.declaring import Declaring
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads, content_of
 from node.service.statement_tables import hold_tables, named_schemas
@@ -47,8 +44,10 @@ from stele.format.canonical import canonicalize
 from stele.format.names import table_name
 from stele.query.plan.past import Past
 from stele.query.postgres import tokens as postgres_tokens
+from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
+    AlterTable,
     Table,
 )
 from stele.query.syntax.tokens import first_word, may_change
@@ -56,12 +55,12 @@ from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
 from stele.wire.ledgers import has_left
-from stele.wire.postgres import IN_TRANSACTION, Description, command_tag
+from stele.wire.postgres import Description, command_tag
 from storage.apply.moving import stopped_by
 from storage.errors import LedgerImporting
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
-from storage.outcomes import Committed, Refused
+from storage.outcomes import Committed, LedgerChanged, Refused
 from storage.view import View
 
 STATEMENT_RUNS_UNLOCKED = 2
@@ -110,6 +109,7 @@ class Runs:
     def __init__(self) -> None:
         self.count = 0
         self.tables_to_lock: Collection[str] = ()
+        self.tables_locked: Collection[str] = ()
         self._last_from_s = asyncio.get_running_loop().time() + limits.STATEMENT_RERUNS_TIMEOUT_S
 
     @contextmanager
@@ -139,10 +139,9 @@ class Statements:
     views: Views
     writer: Writer
     workers: QueryWorkers
-    declaring: Declaring
+    schema: SchemaChanges
 
     def __post_init__(self) -> None:
-        self._counters = Counters(self.writer)
         self._claims = SchemaClaims(self.views)
 
     async def query(
@@ -271,9 +270,29 @@ class Statements:
         ask = self._in_transaction(transaction, ask)
         found = await self._run(sender, transaction, ask)
         if found.schema_change is not None:
-            detail = "CREATE, ALTER and DROP cannot be part of a transaction: send them alone"
-            raise Problem("query-invalid", detail, sqlstate=UNSET if ask.postgres is None else IN_TRANSACTION)
+            return await self._define(sender, transaction, ask, found)
         return await self._result_in_transaction(sender, transaction, found)
+
+    async def _define(
+        self, sender: Sender, transaction: Transaction, ask: StatementRequest, found: Answer
+    ) -> Done:
+        """Add the steps of a CREATE, ALTER or DROP to a transaction."""
+
+        def run(statement: str) -> Awaitable[Answer]:
+            postgres = ask.postgres and replace(ask.postgres, parameter_types=())
+            step = replace(ask, statement=statement, parameters=[], postgres=postgres)
+            return self._run(sender, transaction, step)
+
+        change = found.schema_change
+        warnings = () if change is None else await self.schema.define(sender, transaction, change, run)
+        lines = found.lines if found.tag else b""
+        return Done(lines, transaction.read_seq, warnings=tuple(warnings), tag=found.tag)
+
+    def _defined(self, read: View, done: Done, table: str, seq: int) -> Done:
+        """The result of a lone definition that block `seq` has committed, with the table's id in PartiQL."""
+        view = self.views.store.view_if_present(read.ledger, seq)
+        info = None if view is None or done.tag else view.table(table)
+        return done._replace(lines=done.lines if info is None else row_of("tableId", info.id), seq=seq)
 
     async def _result_in_transaction(self, sender: Sender, transaction: Transaction, found: Answer) -> Done:
         erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
@@ -338,7 +357,7 @@ class Statements:
 
     async def _run(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Answer:
         async def read() -> Answer:
-            reads = StatementReads(sender, self.views, transaction.view, transaction, self._counters)
+            reads = StatementReads(sender, self.views, transaction.view, transaction, self.schema.counters)
             with reads.tables(ask.statement) as tables:
                 return await self.evaluate(reads, tables, _in_one_page(ask), _all_tables(reads))
 
@@ -352,6 +371,8 @@ class Statements:
             check_actions(transaction, found.writes)
             if transaction.replayed_seq is None:
                 self._check_moves(transaction, found.writes)
+        if found.schema_change is not None:
+            return found
         with nullcontext() if ask.postgres is None else transaction.unless_full():
             for each in found.writes:
                 transaction.write(each.table, each.key, each.document)
@@ -401,46 +422,64 @@ class Statements:
                         raise idempotency_key_refused("a statement that creates or drops")
                     if context:
                         raise Problem("invalid-header", "CREATE, ALTER and DROP take no context")
-                    changes = SchemaChanges(self.views, self.writer, self.declaring, self._counters)
-                    async with self._claims.held(sender.principal, ledger, ask.statement):
-                        lines, seq = await changes.define(
-                            sender, transaction.view, ledger_id, found.schema_change
-                        )
-                    warnings = tuple(changes.warnings)
-                    return Done(found.lines if found.tag else lines, seq, warnings=warnings, tag=found.tag)
-                # In Stele's dialect, the answer of a write has no count of erased documents.
-                done = await self._result_in_transaction(
-                    sender, transaction, found if found.tag else replace(found, sources=None)
-                )
+                    await stack.enter_async_context(
+                        self._claims.held(sender.principal, ledger, ask.statement)
+                    )
+                    read, change = transaction.view, found.schema_change
+                    if made := await self.schema.online(sender, read, change):
+                        warnings = change.warnings if isinstance(change, SchemaSteps) else ()
+                        lines = found.lines if found.tag else b""
+                        return self._defined(read, Done(lines, 0, warnings=warnings, tag=found.tag), *made)
+                    done = await self._define(
+                        sender, transaction, self._in_transaction(transaction, ask), found
+                    )
+                    if transaction.only_reads:
+                        table = change.table if isinstance(change, AlterTable) else ""
+                        return self._defined(read, done, table, done.seq)
+                else:
+                    # In Stele's dialect, the answer of a write has no count of erased documents.
+                    done = await self._result_in_transaction(
+                        sender, transaction, found if found.tag else replace(found, sources=None)
+                    )
                 if transaction.only_reads and not signed:
                     return done
                 check_permissions(sender.principal, transaction)
                 if signed and transaction.written != signed.keys():
                     raise refusal(_SIGNED_OTHERS)
                 stamp = sender.stamp(self.writer.next_attempt(ledger, tx) if tx else None)
-                draft = transaction.draft(sender.principal.name, self.writer.stamps, signed)
-                draft = replace(draft, idempotency_key=repeat_key, request_digest=digest)
-                command, outcome = await self.writer.write(
-                    draft, stamp, context=context, turn=transaction, submit=submit
-                )
-                tx = command.tx
+                tx, conflicts = stamp[0], CONFLICTS
+                if transaction.pending.steps:
+                    locked = submit if runs.tables_locked else None
+                    command, outcome = await self.schema.commit(sender, transaction, stamp, {}, locked=locked)
+                    conflicts |= OVERTAKEN
+                else:
+                    draft = transaction.draft(sender.principal.name, self.writer.stamps, signed)
+                    draft = replace(draft, idempotency_key=repeat_key, request_digest=digest)
+                    command, outcome = await self.writer.write(
+                        draft, stamp, context=context, turn=transaction, submit=submit
+                    )
+                    outcome = explained(outcome, command) if isinstance(outcome, Refused) else outcome
             if isinstance(outcome, Refused) and outcome.reason in _SIGNED_OTHERWISE:
                 raise refusal(replace(outcome, reason=_SIGNED_OTHERS.reason))
-            if not isinstance(outcome, Refused) or outcome.reason not in CONFLICTS:
+            if not isinstance(outcome, Refused) or outcome.reason not in conflicts:
                 break
             if runs.are_over:
                 detail = (
                     f"concurrent writes changed what the statement reads, {runs.count} times: "
-                    f"{explained(outcome, command).detail}; retry it, or let it read fewer documents"
+                    f"{outcome.detail}; retry it, or let it read fewer documents"
                 )
                 outcome = replace(outcome, detail=detail)
                 break
         if isinstance(outcome, Refused) and ask.postgres is not None:
             raise with_names(self.writer.problem_of(command, outcome), self.views.store, ledger)
-        block = committed(self.writer.accepted(command, outcome))
+        if isinstance(self.writer.accepted(command, outcome), LedgerChanged):  # Another request has made it.
+            return done._replace(seq=self.views.store.view(ledger).seq)
+        block = committed(outcome)
         show_block(self.writer, sender, transaction.view, block)
         if block.repeated:
             return await self._repeated(sender, ledger, block, ask)
+        if transaction.pending.tables:
+            return self._defined(transaction.view, done, next(iter(transaction.pending.tables)), block.seq)
         return done._replace(seq=block.seq)
 
     def _submitting(self, by: Principal, ledger: str, runs: Runs) -> AbstractAsyncContextManager[Submit]:
@@ -451,6 +490,7 @@ class Statements:
         """
         committer = self.writer.committer
         tables = [each for each in runs.tables_to_lock if by.may("write", ledger, each)]
+        runs.tables_locked = tables
         return committer.locked(ledger, tables) if tables else nullcontext(committer.submit)
 
     async def _repeated(self, sender: Sender, ledger: str, first: Committed, ask: StatementRequest) -> Done:

@@ -43,6 +43,7 @@ from storage.commands import (
     CreateProvableIndex,
     CreateSystemTable,
     CreateTable,
+    DeclareTable,
     DropIndex,
     DropTable,
     Operation,
@@ -191,7 +192,13 @@ class Writer:
         async with turns.shared([command]):
             return await self._unless_abandoned(submit, command)
 
-    def _unless_abandoned(self, submit: Submit, command: Transact | Definition) -> asyncio.Future[Outcome]:
+    def submit_once(self, command: Transact | DeclareTable, submit: Submit | None) -> asyncio.Future[Outcome]:
+        """Submit a command without waiting for turns. The holder of a table lock passes its own `submit`."""
+        return self._unless_abandoned(submit or self.committer.submit, command)
+
+    def _unless_abandoned(
+        self, submit: Submit, command: Transact | Definition | DeclareTable
+    ) -> asyncio.Future[Outcome]:
         """Submit a command. Raises Problem if `resolve_outcome` has promised that it never commits."""
         if self._forwarded.get(command.tx):
             detail = "the transaction was reported as not committed while it waited: send it again"

@@ -29,15 +29,16 @@ Place = tuple[bytes, str]
 class IndexInfo(NamedTuple):
     """An index's definition and status, for a read as of some block.
 
-    `state` is "past" if the index is ready now, but cannot serve a read as of so old a block. The build has
-    indexed `documents_done` of the table's `documents_total` documents; `detail` says why it failed.
+    `state` is "past" if the index is ready now, but cannot serve a read as of so old a block. It is
+    "pending" if the commit of an open transaction will build it. The build has indexed `documents_done` of
+    the table's `documents_total` documents; `detail` says why it failed.
     `stele.rules.index_layout.key_of` gives a document's key in an index.
     """
 
     name: str
     fields: tuple[str, ...]
     unique: bool
-    state: Literal["building", "ready", "failed", "past"]
+    state: Literal["building", "ready", "failed", "past", "pending"]
     created_seq: int
     documents_done: int
     documents_total: int

@@ -15,7 +15,7 @@ from node import app
 from node.ledger.committer import Committer, CommitUnknown, Overloaded
 from node.ledger.turns import LONG_TURN_S_MAX
 from node.problems import Problem
-from node.service.schema.declaring import Declaring
+from node.service.schema.changes import SchemaChanges
 from node.service.uploads import Uploads
 from node.service.writer import Writer
 from stele.client import BlockingClient, BlockingLedger, Client, ConditionFailed, SteleError
@@ -189,14 +189,10 @@ def test_an_insert_is_repeated_after_an_interrupted_reservation(node, sql, books
     assert [each["n"] for each in written(books, "s")] == [1]
 
 
-@pytest.mark.parametrize("step", [0, 1])
-def test_an_alteration_that_another_has_overtaken_is_completed(sql, books, step):
+def test_an_alteration_that_another_has_overtaken_runs_again(sql, books):
     accepted(sql("CREATE TABLE s (a integer)"))
-    alter = "ALTER TABLE s ADD COLUMN c integer CONSTRAINT one_c UNIQUE"
-    with overtaken(Declaring, "declare", lambda: accepted(sql("ALTER TABLE s ADD COLUMN b integer")), step):
-        advice = advised("((?:not )?repeat) the statement", sql(alter).json["detail"])
-    if advice == ["repeat"]:
-        accepted(sql(alter))
+    with overtaken(SchemaChanges, "commit", lambda: accepted(sql("ALTER TABLE s ADD COLUMN b integer"))):
+        accepted(sql("ALTER TABLE s ADD COLUMN c integer CONSTRAINT one_c UNIQUE"))
     insert = "INSERT INTO s (a, b, c) VALUES (1, 2, 3)"
     accepted(sql(insert))
     assert sql(insert).json["sqlstate"] == "23505"

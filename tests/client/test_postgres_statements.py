@@ -159,7 +159,7 @@ async def test_a_transaction_reports_violations_at_the_statement(client, sql, ta
         ("INSERT INTO {}_posts VALUES (4, 9)", "23503"),
         ("DELETE FROM {} WHERE id = 1", "23503"),
         ("UPDATE {}_once SET n = 2", "42501"),
-        ("CREATE TABLE {}_new (n int)", "25001"),
+        ("CREATE TABLE {} (n int)", "42P07"),
     ):
         work = run(transaction, text.format(table))
         assert await sqlstate(work) == expected if expected else await work, text

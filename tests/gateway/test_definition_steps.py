@@ -1,16 +1,13 @@
-"""A refused definition changes nothing, or its error says what stays."""
+"""A refused definition changes nothing."""
 
 import psycopg
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.ledger.committer import CommitUnknown, Overloaded
-from node.service.writer import Writer
 from node.upkeep import quotas
 from stele.client import BlockingClient
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
-from storage.commands import CreateIndex
 from tests.node.conftest import node  # noqa: F401
 
 pytestmark = pytest.mark.system
@@ -53,31 +50,6 @@ def test_every_step_is_checked_before_the_first(connection, stele_blocking_ledge
 def define(node, ledger, statement):  # noqa: F811
     body = {"statement": statement, "dialect": "postgres"}
     return node.ask("POST", f"/v1/ledgers/{ledger}/query", body).json
-
-
-@pytest.mark.parametrize(
-    ("error", "sqlstate"), [(Overloaded("busy"), "25000"), (CommitUnknown(None, "lost"), "08007")]
-)
-def test_a_later_failure_names_what_stays_and_is_not_retried(node, monkeypatch, error, sqlstate):  # noqa: F811
-    async def failing(self, command, *arguments):
-        if isinstance(command, CreateIndex) and command.index == "t_c1_key":
-            raise error
-        return await original(self, command, *arguments)
-
-    original = Writer.define
-    monkeypatch.setattr(Writer, "define", failing)
-    with BlockingClient(node.url) as client:
-        client.create_ledger(name := f"l{sqlstate}")
-    problem = define(node, name, f"CREATE TABLE t ({uniques(3)})")
-    assert problem["sqlstate"] == sqlstate
-    stays, lacks = problem["detail"].split("CREATE INDEX t_c1_key")
-    assert ("CREATE TABLE t" in stays, "t_c0_key" in stays, "t_c2_key" in lacks) == (True, True, True)
-
-    monkeypatch.undo()
-    for column in ("c1", "c2"):
-        assert define(node, name, f"ALTER TABLE t ADD UNIQUE ({column})")["tag"] == "ALTER TABLE"
-    with BlockingClient(node.url) as client:
-        assert [each.name for each in client.ledger(name).indexes("t")] == [f"t_c{n}_key" for n in range(3)]
 
 
 def test_a_full_ledger_keeps_the_index_of_a_constraint_that_it_cannot_drop(node, monkeypatch):  # noqa: F811

@@ -27,7 +27,6 @@ from node.ledger.reads import NotCaughtUp
 from node.ledger.sessions import SessionExpired, SessionUnknown, TooManySessions
 from node.ledger.transaction import TransactionFull
 from node.problems import Problem
-from node.service.schema_checks import PartlyDefined
 from node.trust.checkpoints import LogKeyMissing
 from node.upkeep.clocks import ClockUntrusted
 from node.upkeep.disk_space import DiskReserveReached
@@ -35,7 +34,6 @@ from node.upkeep.membership import ChangeInProgress
 from node.upkeep.quotas import QuotaExceeded
 from node.upkeep.upgrading import UpgradeIncomplete
 from stele.format.times import format_time
-from stele.wire.postgres import PARTLY_COMMITTED, SERIALIZATION_FAILURE
 from storage.errors import (
     BlockUnknown,
     IndexUnknown,
@@ -92,8 +90,6 @@ def problem_of(error: Exception) -> Problem | None:
     """The problem for an expected error; None for an unexpected one."""
     if isinstance(error, Problem):
         return error
-    if isinstance(error, PartlyDefined):
-        return _partly_defined(error)
     slug = _SLUGS.get(type(error))
     if slug is not None:
         return Problem(slug, str(error))
@@ -112,15 +108,3 @@ def problem_of(error: Exception) -> Problem | None:
     if isinstance(error, ConsensusError):
         return Problem("no-leader", str(error))
     return None
-
-
-def _partly_defined(error: PartlyDefined) -> Problem | None:
-    """The cause's problem with the committed steps. It never invites a retry."""
-    if (cause := problem_of(error.cause)) is None:
-        return None
-    problem = Problem(cause.slug, f"{error}. The cause: {cause.detail}", **cause.members)
-    problem.add_sqlstate()
-    is_retried = cause.kind.retryable or problem.members["sqlstate"] == SERIALIZATION_FAILURE
-    if is_retried and cause.slug != "outcome-unknown":
-        return Problem("query-invalid", problem.detail, sqlstate=PARTLY_COMMITTED)
-    return problem

@@ -18,12 +18,13 @@ from node.api.edge.sender import HttpSender, is_python_client, origin_of
 from node.api.v1 import schemas
 from node.problems import Problem
 from node.service.index_builds import IndexBuild
+from node.service.schema.changes import SchemaChanges
 from node.service.views import Views
 from node.service.writer import Origin, Writer, committed, index_creation, same_index
+from stele.query.syntax.schema import DropIndex
 from stele.rules.index_layout import IndexInvalid
 from stele.wire import ledgers as wire
 from stele.wire.ledgers import IndexList
-from storage.commands import DropIndex
 from storage.errors import IndexUnknown
 from storage.index.definition import check
 from storage.index.reading import IndexInfo
@@ -100,14 +101,14 @@ async def get_index(call: Call, query: ReadQuery, views: Views) -> WholeAnswer[s
     permission="define",
     problems=("index-unknown",),
 )
-async def delete_index(call: Call, query: DropIndexQuery, writer: Writer) -> web.Response:
+async def delete_index(call: Call, query: DropIndexQuery, changes: SchemaChanges, gate: Gate) -> web.Response:
     """Drop an index."""
     ledger, table, index = call.names
-    origin = origin_of(call, query, writer)
-    command = DropIndex(
-        ledger, table, index, *origin, created_seq=None if query.created_seq is UNSET else query.created_seq
+    sender, change = HttpSender(call, changes.writer, gate.check), DropIndex(table, index)
+    created_seq = None if query.created_seq is UNSET else query.created_seq
+    await changes.alone(
+        sender, ledger, query.wanted_ledger, lambda each: each.drop_index(change, created_seq)
     )
-    writer.accepted(command, await writer.define(command, call.principal, import_named(call)))
     return web.Response(status=204)
 
 
@@ -165,7 +166,7 @@ def _described(info: IndexInfo, may_read: bool, read_seq: int = -1) -> schemas.I
         name=info.name,
         fields=list(info.fields),
         unique=info.unique,
-        state="ready" if info.state == "past" else info.state,
+        state="ready" if info.state in ("past", "pending") else info.state,
         created_seq=info.created_seq,
         documents_done=info.documents_done,
         documents_total=info.documents_total,

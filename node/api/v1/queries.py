@@ -41,6 +41,7 @@ from stele.wire.documents import QueryRows
 from stele.wire.postgres import DEFAULT_ZONE, DIALECT, NOW_HEADER, USER_HEADER, Description, TextRows
 from stele.wire.query_time import PROGRESS
 from storage.commands import SignedOperation
+from storage.view import View
 
 ROUTES = Routes("queries", "/v1/ledgers/{ledger}/query")
 
@@ -180,9 +181,15 @@ async def describe_query(
 ) -> WholeAnswer[Description]:
     """Find the types of the parameters and columns of a statement in PostgreSQL's dialect. Nothing is run."""
     asked, _ = await parse_statement(call, bodies, DescribeBody)
+    sender, view = HttpSender(call, statements.writer, gate.check), await views.view(call.reading(query))
+    return await answer_description(call, statements, sender, view, asked)
+
+
+async def answer_description(
+    call: Call, statements: Statements, sender: HttpSender, view: View, asked: DescribeBody
+) -> WholeAnswer[Description]:
     if not call.is_postgres:
         raise Problem("invalid-field", f'only the dialect "{DIALECT}" can be described', field="dialect")
-    sender, view = HttpSender(call, statements.writer, gate.check), await views.view(call.reading(query))
     ask = msgspec.structs.replace(ask_of(call, asked), parameters=[])
     return WholeAnswer(await statements.describe(sender, view, ask), 200, {"Content-Type": JSON})
 

@@ -26,8 +26,16 @@ from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, REPLAYED, Call, Content
 from node.api.edge.sender import HttpSender, stamp
 from node.api.v1 import schemas
 from node.api.v1.documents import DOCUMENT_BODY
-from node.api.v1.queries import ask_of, parse_statement, signatures_of, writes
+from node.api.v1.queries import (
+    DescribeBody,
+    answer_description,
+    ask_of,
+    parse_statement,
+    signatures_of,
+    writes,
+)
 from node.api.v1.query_answers import answer_rows, streamed
+from node.api.v1.tables import described_table
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.config import Config
@@ -36,6 +44,9 @@ from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Key, Transaction
 from node.problems import Problem
 from node.service.authors import principal_in
+from node.service.schema.changes import SchemaChanges
+from node.service.schema.declaring import CHECK_TIMEOUT_S
+from node.service.statement_tables import tables_of
 from node.service.statements import Statements
 from node.service.stored_refusals import with_names
 from node.service.views import check_complete
@@ -46,9 +57,11 @@ from stele.rules.errors import ConstraintViolated
 from stele.rules.references import erased_key_taken
 from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
-from stele.wire.postgres import TextRows
+from stele.wire.ledgers import TableList
+from stele.wire.postgres import Description, TextRows
 from stele.wire.transactions import PROPOSED_ID, Begun, RevisionMade, SessionCommitted
 from storage.errors import TableDropped, TableUnknown
+from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Refused
 from storage.store import Store
@@ -503,6 +516,7 @@ async def roll_back_session(
     body=CommitBody,
     body_required=False,
     body_size_bytes_max=limits.COMMIT_SIZE_BYTES_MAX,
+    work_timeout_s=CHECK_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
     problems=(
         "session-unknown",
         "session-expired",
@@ -522,7 +536,7 @@ async def roll_back_session(
     ),
 )
 async def commit_session(
-    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions
+    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions, changes: SchemaChanges
 ) -> WholeAnswer[SessionCommitted]:
     """Commit a transaction, if nothing that it has read has changed since.
 
@@ -544,7 +558,7 @@ async def commit_session(
                 raise
             shown = transaction.view.ledger_id, transaction.read_seq
             is_replay = transaction.key is not None and transaction.key.committed_seq is not None
-            outcome = await writer.commit_open(tx, transaction, call.principal, signed, context)
+            outcome = await changes.commit_open(transactions.sender(call), tx, transaction, signed, context)
             if not isinstance(outcome, Refused):  # A repeated refusal could not name the block.
                 call.shows(*shown)
     except (SessionUnknown, SessionExpired):
@@ -630,6 +644,50 @@ async def query_session(
         return answer_rows(call, await statements.run_in(sender, transaction, ask), in_lines=in_lines)
 
 
+@ROUTES(
+    "POST",
+    "/{tx}/describe",
+    "The types.",
+    permission="verify",
+    by_table=True,
+    body=DescribeBody,
+    body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
+    work_timeout_s=limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
+    problems=("session-unknown", "session-expired", "query-invalid", "query-too-large"),
+)
+async def describe_in_session(
+    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions, statements: Statements
+) -> WholeAnswer[Description]:
+    """Find the types of a statement in PostgreSQL's dialect, with the transaction's definitions."""
+    asked, _ = await parse_statement(call, bodies, DescribeBody)
+    async with transactions.of(call, query) as transaction:
+        return await answer_description(call, statements, transactions.sender(call), transaction.view, asked)
+
+
+@ROUTES(
+    "GET",
+    "/{tx}/tables",
+    "All tables by name.",
+    permission="verify",
+    by_table=True,
+    leader="always",
+    problems=("session-unknown", "session-expired"),
+)
+async def list_session_tables(
+    call: Call, query: LedgerQuery, transactions: OpenTransactions
+) -> WholeAnswer[TableList]:
+    """List the tables on which the sender has a role, with the transaction's definitions.
+
+    The `id` and `created_seq` of its new tables and indexes are provisional. The list is not a condition of
+    the commit.
+    """
+    async with transactions.of(call, query) as transaction:
+        view = transaction.view
+        shown = [each for each in tables_of(view) if call.principal.may("verify", view.ledger, each.name)]
+        tables = [described_table(call, view, each) for each in shown]
+        return answer_struct(TableList(tables=tables, read_seq=view.seq, next=None))
+
+
 def _put_all(call: Call, transaction: Transaction, puts: Sequence[BufferedPut]) -> None:
     """Add the client's buffered puts to the transaction.
 
@@ -682,6 +740,8 @@ def _committed(call: Call, store: Store, seq: int) -> bytes:
     call.ledger_id = journal.ledger_id
     revisions = [
         RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
-        for leaf in journal.own_leaves(block)
+        for each in range(journal.run_start(seq), seq + 1)
+        for leaf in journal.own_leaves(block if each == seq else journal.block(each))
+        if table_name(leaf.table) != CATALOGUE_TABLE
     ]
     return encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})

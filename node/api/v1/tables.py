@@ -15,28 +15,28 @@ from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import LedgerQuery, Limit, TableId, ViewQuery
-from node.api.edge.preconditions import import_named
 from node.api.edge.route import IMPORT, Call, Routes
-from node.api.edge.sender import HttpSender, origin_of
+from node.api.edge.sender import HttpSender
 from node.api.v1 import schemas
 from node.api.v1.indexes import BUILD_PROBLEMS, check_settings, create_index, described_indexes
 from node.problems import Problem
 from node.service.referencing import resolved
-from node.service.schema.declaring import CHECK_TIMEOUT_S, Alter, Declaring, with_fitting_defaults
+from node.service.schema.changes import SchemaChanges
+from node.service.schema.declaring import CHECK_TIMEOUT_S, with_fitting_defaults
+from node.service.schema.steps import Alter
 from node.service.statement_reads import tables_of
 from node.service.views import Views
-from node.service.writer import Writer, creation
+from node.service.writer import Writer
 from stele.query.errors import QueryError
 from stele.query.syntax.declarations import definitions_of, parse_declaration
+from stele.query.syntax.schema import CreateTable, DropTable
 from stele.rules.declaration import Declaration
 from stele.rules.differences import removal_warnings
 from stele.rules.documents import rules_of
 from stele.rules.errors import DeclarationInvalid
 from stele.rules.redeclaration import merged
 from stele.wire import ledgers as wire
-from storage.commands import DropTable
 from storage.errors import TableUnknown
-from storage.outcomes import Refused
 from storage.store import Store
 from storage.view import TableInfo, View
 
@@ -90,7 +90,7 @@ class DropQuery(LedgerQuery, kw_only=True, frozen=True):
     work_timeout_s=limits.QUERY_TIMEOUT_S,
 )
 async def put_table(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer, gate: Gate
+    call: Call, query: LedgerQuery, bodies: Bodies, changes: SchemaChanges, gate: Gate
 ) -> WholeAnswer[wire.TableInfo]:
     """Create a table, and the given indexes if they are missing.
 
@@ -100,14 +100,13 @@ async def put_table(
     settings, _ = await bodies.parse(call, schemas.TableSettings)
     for wanted in settings.indexes:
         check_settings(wanted)
-    _, at, by, _, ledger_id = origin = origin_of(call, query, writer)
+    writer, sender = changes.writer, HttpSender(call, changes.writer, gate.check)
     declaration, write_once = (await _alteration(call, writer, settings))(None), settings.write_once is True
-    command = creation(ledger, name, origin, declaration, write_once=write_once)
-    outcome = await writer.define(command, call.principal, import_named(call))
-    existed = isinstance(outcome, Refused) and outcome.reason == "table-exists"
-    if not existed:
-        writer.accepted(command, outcome)
-    elif declaration is not None or write_once:
+    table = CreateTable(name, is_optional=True, declaration=declaration, write_once=write_once)
+    existed = not await changes.alone(
+        sender, ledger, query.wanted_ledger, lambda each: each.create_table(table)
+    )
+    if existed and (declaration is not None or write_once):
         found = _table(writer.store.view(ledger), name)
         declaration = resolved(writer.store.view(ledger), name, declaration)
         if declaration is not None and settings.like is UNSET:
@@ -115,10 +114,9 @@ async def put_table(
         if found.declaration != declaration or (write_once and found.entry.write_once_seq is None):
             detail = f"table {name!r} exists with another declaration: change it with ALTER TABLE or PATCH"
             raise Problem("condition-failed", detail)
-    sender = HttpSender(call, writer, gate.check)
     for wanted in settings.indexes:
-        tx = writer.stamps.transaction_id(at)
-        await create_index(sender, wanted, writer.origin(tx, at, by, ledger_id))
+        origin = writer.origin(*writer.new_stamp(), call.principal.name, query.wanted_ledger)
+        await create_index(sender, wanted, origin)
     return answer_struct(_changed(call, writer.store), status=200 if existed else 201)
 
 
@@ -132,7 +130,7 @@ async def put_table(
     problems=("constraint-violation", "write-once", "rule-refused", "check-incomplete"),
 )
 async def patch_table(
-    call: Call, query: LedgerQuery, bodies: Bodies, declaring: Declaring, gate: Gate
+    call: Call, query: LedgerQuery, bodies: Bodies, changes: SchemaChanges, gate: Gate
 ) -> WholeAnswer[wire.TableInfo]:
     """Change the given parts of a table's declaration, if all its documents fit.
 
@@ -141,8 +139,8 @@ async def patch_table(
     ledger, name = call.names
     settings, _ = await bodies.parse(call, schemas.DeclarationSettings)
     write_once = None if settings.write_once is UNSET else settings.write_once
-    sender = HttpSender(call, declaring.writer, gate.check)
-    alteration = await _alteration(call, declaring.writer, settings)
+    sender = HttpSender(call, changes.writer, gate.check)
+    alteration = await _alteration(call, changes.writer, settings)
     warnings: list[str] = []
 
     def alter(before: Declaration | None) -> Declaration | None:
@@ -150,8 +148,8 @@ async def patch_table(
         warnings[:] = removal_warnings(name, before, after)
         return after
 
-    await declaring.declare(sender, ledger, query.wanted_ledger, name, alter, write_once)
-    return answer_struct(replace(_changed(call, declaring.writer.store), warnings=warnings or None))
+    await changes.alone(sender, ledger, query.wanted_ledger, lambda each: each.alter(name, alter, write_once))
+    return answer_struct(replace(_changed(call, changes.writer.store), warnings=warnings or None))
 
 
 async def _alteration(call: Call, writer: Writer, settings: schemas.DeclarationSettings) -> Alter:
@@ -214,7 +212,7 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
     more, shown = len(shown) > query.limit, shown[: query.limit]
     return answer_struct(
         wire.TableList(
-            tables=[_described(call, view, each) for each in shown],
+            tables=[described_table(call, view, each) for each in shown],
             read_seq=view.seq,
             next=f"{shown[-1].name}/{view.ledger_id.hex()}" if more else None,
         )
@@ -226,7 +224,7 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[w
     """Get a table and its indexes."""
     _, name = call.names
     view = await views.view(call.reading(query))
-    return answer_struct(_described(call, view, _table(view, name), view.seq))
+    return answer_struct(described_table(call, view, _table(view, name), view.seq))
 
 
 @ROUTES(
@@ -237,14 +235,17 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[w
     headers=(IMPORT,),
     problems=("approval-required", "rule-refused"),
 )
-async def delete_table(call: Call, query: DropQuery, writer: Writer) -> WholeAnswer[wire.TableInfo]:
+async def delete_table(
+    call: Call, query: DropQuery, changes: SchemaChanges, gate: Gate
+) -> WholeAnswer[wire.TableInfo]:
     """Drop a table. Its history stays readable."""
     ledger, name = call.names
-    origin = origin_of(call, query, writer)
+    sender = HttpSender(call, changes.writer, gate.check)
     table_id = "" if query.table_id is UNSET else query.table_id
-    command = DropTable(ledger, name, *origin, table_id)
-    writer.accepted(command, await writer.define(command, call.principal, import_named(call)))
-    return answer_struct(_changed(call, writer.store))
+    await changes.alone(
+        sender, ledger, query.wanted_ledger, lambda each: each.drop_table(DropTable(name), table_id)
+    )
+    return answer_struct(_changed(call, changes.writer.store))
 
 
 def _table(view: View, name: str) -> TableInfo:
@@ -260,10 +261,10 @@ def _changed(call: Call, store: Store) -> wire.TableInfo:
     view = store.view(ledger)
     info = _table(view, name)
     call.shows(view.ledger_id, view.seq)
-    return _described(call, view, info, view.seq)
+    return described_table(call, view, info, view.seq)
 
 
-def _described(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> wire.TableInfo:
+def described_table(call: Call, view: View, info: TableInfo, read_seq: int = -1) -> wire.TableInfo:
     return wire.TableInfo(
         name=info.name,
         id=info.id,

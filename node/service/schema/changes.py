@@ -1,35 +1,38 @@
-"""Executes the statements that create, alter and drop tables and indexes."""
+"""The one path of schema changes: they are steps of a transaction, which may have no others."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
-from typing import NamedTuple, assert_never
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import assert_never
 
 from msgspec.json import encode
 
 from node import limits
 from node.access.roles import require
+from node.ledger.committer import Submit
+from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.service.index_builds import IndexBuild
+from node.service.schema.committing import Committing
 from node.service.schema.counters import Counters
 from node.service.schema.declaring import Declaring, with_fitting_defaults
-from node.service.schema_checks import PartlyDefined, check_steps
+from node.service.schema.steps import Defining, check_name, send_alone
 from node.service.sender import Sender
-from node.service.views import Views
 from node.service.writer import (
     Definition,
     Origin,
+    Signatures,
+    Stamp,
     Writer,
     committed,
     creation,
     index_creation,
     same_index,
 )
-from stele.format.errors import InvalidName
-from stele.format.names import check_table_name, is_table_id, table_name
-from stele.query.postgres.schema_steps import Redeclare, Restart, SchemaSteps, Step
-from stele.query.syntax.declarations import alteration_warnings, altered, creation_warnings
+from stele.format.names import is_table_id, table_name
+from stele.query.postgres.schema_steps import Redeclare, Restart, Run, SchemaSteps, Step, Unused
+from stele.query.syntax.declarations import alteration_warnings, altered
 from stele.query.syntax.schema import (
     AlterTable,
     CreateIndex,
@@ -40,163 +43,164 @@ from stele.query.syntax.schema import (
     UndropTable,
 )
 from stele.rules.declaration import Declaration
-from stele.rules.index_layout import IndexInvalid
 from storage import commands
 from storage.index.definition import check as check_index
-from storage.outcomes import Committed, Refused
+from storage.outcomes import Committed, Outcome, Refused
 from storage.view import View
 
-_DONE_MEANWHILE = ("table-exists", "table-unknown", "table-dropped", "index-unknown")
-"""Errors that IF [NOT] EXISTS ignores, because a concurrent request has already made the same change."""
+OVERTAKEN = frozenset(("condition-failed", "table-exists", "table-unknown", "table-dropped", "index-unknown"))
+"""Refusals of a checked definition that mean a concurrent change. A new attempt sees that change."""
 
-
-class Defined(NamedTuple):
-    """A schema statement's result: the row with the table's id, if any, and the block after the change."""
-
-    lines: bytes
-    seq: int
+RunStatement = Callable[[str], Awaitable[object]]
+"""Runs a statement of PostgreSQL's dialect in the transaction."""
 
 
 @dataclass
 class SchemaChanges:
-    """Executes one statement, and collects its warnings."""
+    """Changes tables and indexes. Its methods raise Problem, and what reading and committing raise."""
 
-    views: Views
     writer: Writer
-    declaring: Declaring
-    counters: Counters
-    warnings: list[str] = field(default_factory=list)
 
-    def _compare(self, view: View, change: CreateTable, is_postgres: bool) -> None:
-        if (info := view.table(change.table)) is not None:
-            write_once = info.entry.write_once_seq is not None
-            self.warnings += creation_warnings(change, info.declaration, write_once, is_postgres=is_postgres)
-
-    async def _define_all(self, sender: Sender, read: View, ledger_id: bytes, change: SchemaSteps) -> Defined:
-        """Execute the steps of a statement in PostgreSQL's dialect. Raises Problem."""
-        seq = read.seq
-        self.warnings += change.warnings
-        if change.ignored is not None:
-            self._compare(read, change.ignored, is_postgres=True)
-        for step in change.steps:
-            require(sender.principal, "define", read.ledger, step.table)
-            if isinstance(step, CreateIndex):
-                check_name(check_index, step.name, step.fields)
-        if len(change.steps) > 1:
-            self._check_all(sender, read, change.steps)
-        if change.needs_counters:  # Refused until all nodes know counters.
-            await self.counters.prepare(read)
-        for count, step in enumerate(change.steps):
-            try:
-                seq = await self._commit_step(sender, read, ledger_id, step)
-            except Exception as error:
-                if not count:
-                    raise
-                raise PartlyDefined(change.steps, count, error) from error
-        return Defined(b"", seq)
-
-    def _check_all(self, sender: Sender, read: View, steps: Sequence[Step]) -> None:
-        """Raise the error with which a rule, a limit or the leader would refuse any of the steps."""
-        ledger, store = read.ledger, self.views.store
-        store.check_identity(ledger, read.ledger_id)
-        check_steps(store.machine.ledgers[ledger], steps)
-        origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, read.ledger_id)
-        for step in steps:
-            if isinstance(step, Redeclare):
-                declared = step.after, bool(step.write_once), step.before, None
-                self.writer.committer.admit(commands.DeclareTable(ledger, step.table, *origin, "", *declared))
-            elif not isinstance(step, Restart):
-                self.writer.committer.admit(command_of(ledger, step, origin))
-
-    async def _commit_step(self, sender: Sender, read: View, ledger_id: bytes, step: Step) -> int:
-        if isinstance(step, Restart):
-            await self.counters.restart(read, step.table, step.column, step.number)
-            return self.views.store.view(read.ledger).seq
-        if isinstance(step, Redeclare):
-            return await self._redeclare(sender, read.ledger, ledger_id, step)
-        if isinstance(step, CreateIndex):
-            origin = self.writer.origin(*self.writer.new_stamp(), sender.principal.name, ledger_id)
-            return (await self._create_index(sender, read, step, origin, waits=True)).seq
-        return (await self.define(sender, read, ledger_id, step, is_postgres=True)).seq
-
-    async def _redeclare(self, sender: Sender, ledger: str, ledger_id: bytes, step: Redeclare) -> int:
-        store, table = self.views.store, step.table
-        info, approvals = store.view(ledger).table(table), store.table_rules(ledger, table).approvals
-        if (info and info.entry.write_once_seq is not None) or (approvals and approvals.rules):
-            step = step.protecting()
-        try:
-            return await self.declaring.declare(
-                sender, ledger, ledger_id, table, step.applied, step.write_once, step.tested, step.sql
-            )
-        except Problem as problem:
-            found = step.refusal(problem.members.get("rule", ""), problem.members.get("field", ""))
-            if found is None:
-                raise
-            sqlstate, reason = found
-            detail = f"table {table!r} was not changed: {reason}"
-            raise Problem("query-invalid", detail, sqlstate=sqlstate) from problem
+    def __post_init__(self) -> None:
+        self.counters = Counters(self.writer)
+        self._declaring = Declaring(self.writer)
 
     async def define(
         self,
         sender: Sender,
-        read: View,
-        ledger_id: bytes,
+        transaction: Transaction,
         change: SchemaChange | SchemaSteps,
-        *,
-        is_postgres: bool = False,
-    ) -> Defined:
-        """Execute a CREATE or DROP. Raises Problem."""
+        run: RunStatement | None = None,
+    ) -> list[str]:
+        """Add all steps of a statement to a transaction, or none. Returns the statement's warnings."""
+        if transaction.key is not None:
+            raise Problem(
+                "invalid-header", "a transaction with an idempotency key cannot create, alter or drop"
+            )
+        is_postgres = isinstance(change, SchemaSteps)
+        defining = Defining(self.writer, self._declaring, sender, transaction, is_postgres)
         if isinstance(change, SchemaSteps):
-            return await self._define_all(sender, read, ledger_id, change)
-        ledger = read.ledger
-        if isinstance(change, UndropTable) and not is_table_id(change.table_id):
-            dropped = self.views.store.view(ledger).table(change.table_id)
-            change = change if dropped is None else UndropTable(dropped.id)
-        table = changed_table(change)
-        require(sender.principal, "define", ledger, table)
-        if isinstance(change, AlterTable):
-            return await self.alter(sender, ledger, ledger_id, change)
-        origin = self.writer.origin(*sender.stamp(), sender.principal.name, ledger_id)
-        match change:
-            case CreateTable(tags=tags):
-                if tags:
-                    raise Problem("query-invalid", "only clients of Amazon QLDB can create tables with tags")
-                check_name(check_table_name, table)
-            case UndropTable(table_id):
-                self.views.store.view(ledger).check_table(table_id)
-            case CreateIndex(_, name, fields):
-                check_name(check_index, name, fields)
-                return await self._create_index(sender, read, change, origin)
-        command = command_of(ledger, change, origin)
-        outcome = await self.writer.define(command, sender.principal, sender.import_id())
-        is_optional = isinstance(change, (CreateTable, DropTable, DropIndex)) and change.is_optional
-        if is_optional and isinstance(outcome, Refused) and outcome.reason in _DONE_MEANWHILE:
-            if isinstance(change, CreateTable):
-                self._compare(self.views.store.view(ledger), change, is_postgres)
-            return Defined(b"", self.views.store.view(ledger).seq)
-        return self._defined(sender, read, table, committed(self.writer.accepted(command, outcome)))
+            defining.warnings += change.warnings
+            if change.ignored is not None:
+                defining.compare(change.ignored)
+        steps = change.steps if isinstance(change, SchemaSteps) else (change,)
+        with transaction.atomically():
+            # Restarts come last, because nothing undoes them.
+            for step in sorted(steps, key=lambda each: isinstance(each, Restart)):
+                await self._add(defining, step, run)
+        return defining.warnings
 
-    def _defined(self, sender: Sender, read: View, table: str, block: Committed) -> Defined:
-        view = show_block(self.writer, sender, read, block)
-        info = None if view is None else view.table(table)
-        return Defined(b"" if info is None else row_of("tableId", info.id), block.seq)
+    async def _add(self, defining: Defining, step: SchemaChange | Step, run: RunStatement | None) -> None:
+        transaction = defining.transaction
+        match step:
+            case CreateTable():
+                await defining.create_table(step)
+            case DropTable():
+                await defining.drop_table(step)
+            case CreateIndex():
+                await defining.create_index(step)
+            case DropIndex():
+                await defining.drop_index(step)
+            case Redeclare():
+                await defining.redeclare(step)
+            case AlterTable():
+                await _alter(defining, step)
+            case UndropTable():
+                raise send_alone("UNDROP TABLE")
+            case Unused():
+                transaction.remember_keys(step.table)
+            case Run():
+                if run is None:
+                    raise TypeError("only a statement of PostgreSQL's dialect can run others")
+                await run(step.statement)
+            case Restart():
+                require(defining.sender.principal, "define", transaction.view.ledger, step.table)
+                await self.counters.restart(transaction, step.table, step.column, step.number)
+            case _:
+                assert_never(step)
 
-    async def alter(self, sender: Sender, ledger: str, ledger_id: bytes, change: AlterTable) -> Defined:
-        """Execute an ALTER TABLE, which checks the table's documents first. Raises Problem."""
+    async def commit(
+        self,
+        sender: Sender,
+        transaction: Transaction,
+        stamp: Stamp,
+        signed: Signatures,
+        context: bytes = b"",
+        locked: Submit | None = None,
+    ) -> tuple[commands.Command, Outcome]:
+        """Commit a transaction that has definitions. See `Committing.commit`."""
+        committing = Committing(self.writer, self._declaring, sender, transaction)
+        return await committing.commit(stamp, signed, context, locked)
 
-        def alter(before: Declaration | None) -> Declaration | None:
-            after = with_fitting_defaults(before, altered(before, change))
-            self.warnings = alteration_warnings(change, before, after)
-            return after
+    async def commit_open(
+        self, sender: Sender, tx: bytes, transaction: Transaction, signed: Signatures, context: bytes = b""
+    ) -> Outcome | None:
+        """Commit and end an open transaction, with or without definitions, as `Writer.commit_open`."""
+        if not transaction.pending.steps:
+            return await self.writer.commit_open(tx, transaction, sender.principal, signed, context)
+        try:
+            stamp = tx, self.writer.stamps.now_us()
+            _, outcome = await self.commit(sender, transaction, stamp, signed, context)
+        finally:
+            self.writer.sessions.end(tx)
+        if isinstance(outcome, Refused) and outcome.reason in OVERTAKEN:
+            return Refused("condition-failed", outcome.detail)
+        return outcome if isinstance(outcome, Committed | Refused) else None
 
-        seq = await self.declaring.declare(sender, ledger, ledger_id, change.table, alter, change.write_once)
-        info = self.views.store.view(ledger, seq).table(change.table)
-        return Defined(b"" if info is None else row_of("tableId", info.id), seq)
+    async def alone(
+        self, sender: Sender, ledger: str, ledger_id: bytes, define: Callable[[Defining], Awaitable[None]]
+    ) -> bool:
+        """Commit the steps that `define` adds, as a transaction of their own. False if it adds none.
+
+        After a concurrent change, `define` is called again.
+        """
+        tx = b""
+        for attempts_left in reversed(range(limits.STATEMENT_RUNS_MAX)):
+            await self.writer.reads.strong()
+            if ledger_id:
+                self.writer.store.check_identity(ledger, ledger_id)
+            transaction = Transaction(self.writer.store.view(ledger))
+            await define(Defining(self.writer, self._declaring, sender, transaction))
+            if not transaction.pending.steps:
+                return False
+            stamp = sender.stamp(self.writer.next_attempt(ledger, tx) if tx else None)
+            command, outcome = await self.commit(sender, transaction, stamp, {})
+            tx = stamp[0]
+            if not (attempts_left and isinstance(outcome, Refused) and outcome.reason in OVERTAKEN):
+                self.writer.accepted(command, outcome)
+                break
+        return True
+
+    async def online(
+        self, sender: Sender, read: View, change: SchemaChange | SchemaSteps
+    ) -> tuple[str, int] | None:
+        """Execute a lone statement that works in the background, and so outside a transaction.
+
+        These are CREATE INDEX and UNDROP TABLE. Returns the table's name and the block after the change, or
+        None for any other statement. The name is empty if nothing has changed.
+        """
+        steps = change.steps if isinstance(change, SchemaSteps) else (change,)
+        match steps:
+            case [CreateIndex() as step]:
+                return await self._create_index(sender, read, step, waits=isinstance(change, SchemaSteps))
+            case [UndropTable(table_id)]:
+                dropped = None if is_table_id(table_id) else read.table(table_id)
+                table_id = table_id if dropped is None else dropped.id
+                require(sender.principal, "define", read.ledger, table_name(table_id))
+                read.check_table(table_id)
+                origin = self.writer.origin(*sender.stamp(), sender.principal.name, read.ledger_id)
+                command = commands.UndropTable(read.ledger, table_name(table_id), table_id, *origin)
+                outcome = await self.writer.define(command, sender.principal, sender.import_id())
+                return command.table, committed(self.writer.accepted(command, outcome)).seq
+        return None
 
     async def _create_index(
-        self, sender: Sender, read: View, change: CreateIndex, origin: Origin, *, waits: bool = False
-    ) -> Defined:
-        ledger, store = read.ledger, self.views.store
+        self, sender: Sender, read: View, change: CreateIndex, *, waits: bool
+    ) -> tuple[str, int]:
+        ledger, store = read.ledger, self.writer.store
+        require(sender.principal, "define", ledger, change.table)
+        check_name(check_index, change.name, change.fields)
+        origin = self.writer.origin(*sender.stamp(), sender.principal.name, read.ledger_id)
         command = index_creation(ledger, change.table, change, origin)
         build = IndexBuild(self.writer, sender, command)
         waits = waits or build.restricts_writes
@@ -209,11 +213,20 @@ class SchemaChanges:
                 raise Problem("index-exists", detail)
             if waits:
                 await build.wait(known.created_seq, limits.QUERY_TIMEOUT_S)
-            return Defined(b"", store.view(ledger).seq)
+            return "", store.view(ledger).seq
         block = committed(self.writer.accepted(command, outcome))
         if waits:
             await build.wait(block.seq, limits.QUERY_TIMEOUT_S)
-        return self._defined(sender, read, change.table, block)
+        return change.table, block.seq
+
+
+async def _alter(defining: Defining, change: AlterTable) -> None:
+    def alter(before: Declaration | None) -> Declaration | None:
+        after = with_fitting_defaults(before, altered(before, change))
+        defining.warnings += alteration_warnings(change, before, after)
+        return after
+
+    await defining.alter(change.table, alter, change.write_once)
 
 
 def show_block(writer: Writer, sender: Sender, read: View, block: Committed) -> View | None:
@@ -232,7 +245,7 @@ def changed_table(change: SchemaChange) -> str:
 
 
 def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
-    """The command for a schema change. Raises Problem for ALTER TABLE: see `SchemaChanges.alter`."""
+    """The command for a schema change. Raises Problem for ALTER TABLE."""
     match change:
         case AlterTable():
             raise Problem("query-invalid", "ALTER TABLE cannot be part of a transaction: send it alone")
@@ -250,14 +263,6 @@ def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
             return commands.UndropTable(ledger, changed_table(change), table_id, *origin)
         case _:
             assert_never(change)
-
-
-def check_name(check: Callable[..., object], *named: object) -> None:
-    """Call the name validator `check(*named)`, and convert its error to Problem (query-invalid)."""
-    try:
-        check(*named)
-    except (InvalidName, IndexInvalid) as error:
-        raise Problem("query-invalid", str(error)) from error
 
 
 def row_of(name: str, value: str) -> bytes:

@@ -81,6 +81,13 @@ class Counters:
 
         A replay of a committed transaction gets the values that it committed.
         """
+        if transaction.is_new(table):
+            place, first, identity = _unstored(transaction, table, column)
+            taken = range(first, first + count * identity.step, identity.step)
+            if taken[-1] > identity.most:
+                return []
+            transaction.numbers[place] = taken.stop
+            return [*taken]
         repeated = self._repeated(transaction, table, column)
         found = [repeated.pop() for _ in range(min(count, len(repeated)))]
         if len(found) < count:
@@ -102,8 +109,13 @@ class Counters:
             held.first = taken.stop
             return taken
 
-    async def restart(self, view: View, table: str, column: str, number: int) -> None:
-        """Set the next value of a serial column. Raises Problem if the counter would go back."""
+    async def restart(self, transaction: Transaction, table: str, column: str, number: int) -> None:
+        """Set the next value of a serial column. Raises Problem if a stored counter would go back."""
+        if transaction.is_new(table):
+            place, _, _ = _unstored(transaction, table, column)
+            transaction.numbers[place] = number
+            return
+        view = transaction.view
         key, identity = _counter(view, table, column)
         held = self._range(view, key)
         async with held.lock:
@@ -190,6 +202,13 @@ def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:
     if info is None or found is None or (identity := found.notes.identity) is None:
         raise Problem("condition-failed", f"table {table!r} was altered meanwhile: repeat the statement")
     return counter_key(info.id, found.name), identity
+
+
+def _unstored(transaction: Transaction, table: str, column: str) -> tuple[tuple[str, str], int, Identity]:
+    """For a column of a new table: its place in `Transaction.numbers`, its next number and its settings."""
+    _, identity = _counter(transaction.view, table, column)
+    place = transaction.view.id_of(table), column
+    return place, max(transaction.numbers.get(place, identity.start), identity.start), identity
 
 
 def _interrupted() -> Overloaded:

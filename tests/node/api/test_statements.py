@@ -259,7 +259,7 @@ def test_tables_may_be_created_and_dropped_by_others_meanwhile(
         assert rows(node, statement) == []
     rows(node, "CREATE TABLE raced")
     monkeypatch.setattr(Statements, "_run", overtaken)
-    assert ask(node, "DROP TABLE raced").slug == "table-dropped"
+    assert ask(node, "DROP TABLE raced").slug == ask(node, "DROP TABLE raced").slug == "query-invalid"
 
 
 def test_histories_tell_erased_revisions_from_deletions(node: ServedNode) -> None:
@@ -435,7 +435,7 @@ def test_a_transaction_has_its_statements(node: ServedNode) -> None:
     assert len(run("UPDATE accounts SET cents = cents + 5 WHERE owner = 'b'")["rows"]) == 1
     assert run("SELECT VALUE cents FROM accounts ORDER BY owner")["rows"] == [0, 5]
     assert rows(node, "SELECT VALUE cents FROM accounts ORDER BY owner") == [5, 0]
-    assert "send them alone" in run("DROP TABLE accounts")["detail"]
+    assert "send it alone" in run("CREATE PROVABLE INDEX ON accounts (owner)")["detail"]
     assert node.ask("POST", f"{path}/commit").status == 200
     assert rows(node, "SELECT VALUE cents FROM accounts ORDER BY owner") == [0, 5]
 

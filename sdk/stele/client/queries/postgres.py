@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from dataclasses import dataclass, replace
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 import aiohttp
 import msgspec
@@ -40,6 +40,7 @@ from stele.client.transport.http import LEDGER_ID, Request
 from stele.query.postgres.tokens import may_change
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.verify.entry import Moment
+from stele.wire.ledgers import TableInfo, TableList
 from stele.wire.postgres import (
     DEFAULT_ZONE,
     NOW_HEADER,
@@ -53,6 +54,8 @@ from stele.wire.postgres import (
     sqlstate_of_problem,
 )
 from stele.wire.query_time import stream_headers
+
+T = TypeVar("T")
 
 
 class Statement(NamedTuple):
@@ -274,6 +277,27 @@ class PostgresTransaction:
         except Unavailable as error:
             self._open.failure = error
             raise _lost(error) from error
+
+    async def describe(
+        self, text: str, parameter_types: Sequence[str | None] = (), *, time_zone: str = DEFAULT_ZONE
+    ) -> Description:
+        """The types of a statement, with this transaction's definitions. A statement must have run."""
+        body = encode_json(Statement(text, (), parameter_types, time_zone).members())
+        return await self._fetch("POST", "describe", body, Description)
+
+    async def tables(self) -> list[TableInfo]:
+        """List the tables with this transaction's definitions. A statement must have run.
+
+        The `id` and `created_seq` of new tables and indexes are provisional, and unique in the list.
+        """
+        return (await self._fetch("GET", "tables", None, TableList)).tables
+
+    async def _fetch(self, method: str, name: str, body: bytes | None, kind: type[T]) -> T:
+        if self._open.failure is not None:
+            raise _lost(self._open.failure)
+        path = f"{self._open.path}/{name}"
+        request = Request(method, path, body=body, attempt_timeout_s=QUERY_TIMEOUT_S, only_reads=True)
+        return await self._session.fetch(request, kind)
 
     async def roll_back_to(self, savepoint: int) -> str | None:
         """Undo the writes since a savepoint, and remove it. If the writes stay, return the reason.

@@ -7,8 +7,6 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from stele.query.errors import QueryInvalid
-from stele.query.postgres.identity import has_identity
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
 from stele.rules.conditions import terms_of
@@ -94,26 +92,10 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     after: Declaration | None
     tested: Declaration | None
     write_once: bool | None = None
-    follows_changes: bool = False
-    """Whether earlier steps have already committed the statement's changes, so it must not be retried.
-
-    This last step then only records which unique indexes belong to UNIQUE constraints.
-    """
     sql: Sql | None = None
     """The table's new properties, which may be empty. None keeps the present ones."""
     replaced_sql: Sql | None = None
     """With `sql`, the member `sql` of the entry for which the step was planned."""
-
-    def applied(self, current: Declaration | None) -> Declaration | None:
-        """Return the new declaration. Raises QueryInvalid if the table changed after planning."""
-        if current == self.before:
-            return self.after
-        if self.follows_changes:
-            raise QueryInvalid(
-                f"table {self.table!r} was altered meanwhile. Do not repeat the statement: its changes were "
-                "made, but any unique constraints that it adds are listed only as unique indexes"
-            )
-        raise QueryInvalid(f"table {self.table!r} was altered meanwhile: repeat the statement")
 
     def protecting(self) -> Redeclare:
         """Add a check that dropped columns are empty, for a table that is write-once or needs approvals."""
@@ -151,22 +133,26 @@ class Restart(msgspec.Struct, frozen=True, tag=True):
     number: int
 
 
-Step = CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart
+class Run(msgspec.Struct, frozen=True, tag=True):
+    """Run a statement that writes rows of `table`, and that sees the earlier steps."""
+
+    table: str
+    statement: str
+
+
+class Unused(msgspec.Struct, frozen=True, tag=True):
+    """Require at the commit that nobody else has written to a table that has never had a row."""
+
+    table: str
+
+
+Step = CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart | Run | Unused
 
 
 class SchemaSteps(msgspec.Struct, frozen=True, tag=True):
-    """The schema changes of one DDL statement, each committed in order as its own journal block.
-
-    A new index is fully built before the next step starts.
-    """
+    """The steps of one DDL statement. The node adds all of them to a transaction, or none."""
 
     steps: tuple[Step, ...] = ()
     warnings: tuple[str, ...] = ()
     ignored: CreateTable | None = None
     """The definition that CREATE TABLE IF NOT EXISTS skipped because the table already exists."""
-
-    @property
-    def needs_counters(self) -> bool:
-        created = [each.declaration for each in self.steps if isinstance(each, CreateTable)]
-        altered = [each.after for each in self.steps if isinstance(each, Redeclare)]
-        return any(map(has_identity, created + altered))

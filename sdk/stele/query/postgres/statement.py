@@ -105,7 +105,7 @@ def plan(
     """
     analyzer = QueryAnalyzer(text, parameter_types, tables, former or {})
     with zones.planning_in(time_zone):
-        return _plan(analyzer, {each.name: each.indexes for each in tables})
+        return _plan(analyzer, {each.name: each.readable_indexes for each in tables})
 
 
 def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> PostgresPlan:

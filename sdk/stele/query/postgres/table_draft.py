@@ -391,20 +391,12 @@ class TableDraft:
             step = Redeclare(name, before, after, after and tested, self.write_once)
             steps.append(replace(step, sql=sql, replaced_sql=self.table.entry.sql))
         steps += [DropIndex(name, each) for each in dict.fromkeys(self._dropped)]
-        # Duplicates would fail the statement after its other steps.
-        new = {quoted(each.name) for each in added}
-        is_compound = len(self._dropped) + len(self._created) + (self.declared != before) > 1
-        if is_compound and any(new.isdisjoint(each.fields) for each in self._created):
-            raise unsupported("ADD UNIQUE together with other changes")
-        if self._restarts and len(steps) + len(self._created) + len(self._restarts) > 1:
-            raise unsupported("RESTART together with other changes")
         steps += [*self._created, *self._restarts]
-        # The notes come last, so that they never name an index that has failed.
         ended = [*self._dropped, *[each.name for each in self._created]]
         noted = _noted(pruned(self.declared, ended), "unique", self._unique)
         if noted != self.declared:
             self._check(noted)
-            steps.append(Redeclare(name, self.declared, noted, noted, follows_changes=bool(steps)))
+            steps.append(Redeclare(name, self.declared, noted, noted))
         return steps
 
     def _note_dropped(self) -> list[Field]:

@@ -20,7 +20,8 @@ class Index(msgspec.Struct, frozen=True):
 
     `contents` says which kinds of values each field has, if known. `is_watched` is set when the index is read
     inside a transaction, which tracks the ranges read. A `provable` index has the count of each range, and
-    the total of the field `sum`.
+    the total of the field `sum`. If it `is_pending`, the transaction's commit builds it: constraints use the
+    index, but reads do not.
     """
 
     name: str
@@ -30,6 +31,7 @@ class Index(msgspec.Struct, frozen=True):
     is_watched: bool = False
     provable: bool = False
     sum: str | None = None
+    is_pending: bool = False
 
 
 def path_of(field: str) -> tuple[str, ...]:
@@ -74,6 +76,8 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     is_counted: bool = False
     is_beside_source: bool = False
     """Whether the table's ledger mirrors a source database (stele.source)."""
+    is_unused: bool = False
+    """Whether the table has never had a row. Only definitions are told."""
 
     @classmethod
     def new(cls, name: str, declaration: Declaration | None = None) -> Table:
@@ -95,6 +99,10 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     @property
     def sql(self) -> Sql:
         return self.entry.sql or NO_SQL
+
+    @property
+    def readable_indexes(self) -> tuple[Index, ...]:
+        return tuple([each for each in self.indexes if not each.is_pending])
 
     @property
     def is_dropped(self) -> bool:

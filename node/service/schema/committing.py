@@ -1,0 +1,140 @@
+"""Commits a transaction that has definitions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from contextlib import nullcontext
+from dataclasses import dataclass
+
+from msgspec.structs import astuple, replace
+
+from node import limits
+from node.access.roles import require
+from node.ledger.committer import Submit
+from node.ledger.pending import Definition, Writes
+from node.ledger.transaction import Transaction
+from node.service.schema.declaring import Declaring
+from node.service.sender import Sender
+from node.service.writer import Signatures, Stamp, Writer, check_permissions, explained
+from stele.rules.declaration import Declaration
+from storage.commands import Command, DeclareTable, StartCounter, Step, Steps, Transact
+from storage.errors import LedgerImporting
+from storage.ledger_state import CATALOGUE_TABLE
+from storage.outcomes import Outcome, Refused
+
+
+@dataclass
+class Committing:
+    """The commit of one transaction."""
+
+    writer: Writer
+    declaring: Declaring
+    sender: Sender
+    transaction: Transaction
+
+    async def commit(
+        self, stamp: Stamp, signed: Signatures, context: bytes, locked: Submit | None = None
+    ) -> tuple[Command, Outcome]:
+        """Commit all steps or none. Returns the command and its outcome, also if it was refused.
+
+        A caller that holds a lock of tables passes its `locked` submit. Raises Problem if a concurrent write
+        breaks a new rule, and what reading and committing raise.
+        """
+        writer, transaction, ledger = self.writer, self.transaction, self.transaction.view.ledger
+        for table in transaction.tables_written:
+            transaction.remember_key(CATALOGUE_TABLE, table)
+        draft = transaction.draft(self.sender.principal.name, writer.stamps, signed)
+        if context and transaction.only_defines:
+            context = b""  # A context describes documents, and is stored in their block.
+        draft = await writer.prepare(replace(draft, table_ids=()), stamp, context=context)
+        validations = [each.validation for each in transaction.pending.validated]
+        tables = {name for each in validations for name in (each.table, *each.targets)}
+        is_stored = any(map(transaction.snapshot.table, tables))
+        outcome: Outcome | None = self._conflict(draft)
+        command: Command = draft
+        if outcome is None:
+            await self.declaring.catch_up(self.sender, transaction, is_first=True)
+            await self.sender.check()
+            self._check_permissions()
+            is_locking = is_stored and locked is None
+            async with (
+                writer.committer.locked(ledger, tables) if is_locking else nullcontext(locked) as submit
+            ):
+                checked_seq = writer.store.view(ledger).seq
+                outcome = self._conflict(draft)
+                if outcome is None:
+                    await self.declaring.catch_up(self.sender, transaction, is_first=False)
+                    command = self._command(draft, checked_seq, tables)
+                    outcome = await self._submit(command, submit)
+        if isinstance(outcome, Refused):
+            self.declaring.keep(validations)
+            return command, explained(outcome, draft)
+        await self._await_indexes()
+        return command, outcome
+
+    def _conflict(self, draft: Transact) -> Refused | None:
+        """The refusal if something that the transaction has read is no longer current."""
+        return self.writer.store.machine.read_conflict(replace(draft, operations=(), signed=(), system=()))
+
+    def _check_permissions(self) -> None:
+        check_permissions(self.sender.principal, self.transaction)
+        for table in self.transaction.pending.tables:
+            require(self.sender.principal, "define", self.transaction.view.ledger, table)
+
+    def _command(self, draft: Transact, checked_seq: int, tables: Collection[str]) -> Steps | Definition:
+        """The command with all steps. A single definition needs no run, and so no upgraded cluster."""
+        transaction, stamps = self.transaction, self.writer.stamps
+        steps: list[Step] = [
+            transaction.draft_of(each, stamps) if isinstance(each, Writes) else each
+            for each in transaction.pending.steps
+        ]
+        steps += self._counters()
+        only = steps[0]
+        is_single = len(steps) == 1 and not (draft.operations or transaction.tables_read)
+        if is_single and isinstance(only, DeclareTable):
+            return replace(only, tx=draft.tx, at=draft.at, checked_seq=checked_seq if tables else None)
+        # Only a run refuses other writes until a new unique index is built.
+        if is_single and isinstance(only, Definition) and not any(transaction.pending.indexes.values()):
+            return replace(only, tx=draft.tx, at=draft.at)
+        checked = {"checked_seq": checked_seq, "checked_tables": tuple(sorted(tables))}
+        return replace(Steps(*astuple(draft)), steps=tuple(steps), **checked)
+
+    def _counters(self) -> list[StartCounter]:
+        """The steps that store the counters of new tables."""
+        numbers, found = self.transaction.numbers, []
+        for table in self.transaction.pending.tables.values():
+            for each in (table.entry.declaration or Declaration()).fields if table.active else ():
+                if (table.id, each.name) in numbers and each.notes.identity:
+                    first = numbers[table.id, each.name]
+                    found.append(StartCounter(table.name, each.name, first, self.writer.stamps.salt()))
+        return found
+
+    async def _submit(self, command: Steps | Definition, submit: Submit | None) -> Outcome:
+        writer, sender = self.writer, self.sender
+        if isinstance(command, DeclareTable):
+            return await writer.submit_once(command, submit)
+        if not isinstance(command, Steps):
+            return await writer.define(command, sender.principal, sender.import_id())
+        if (info := writer.store.ledger(command.ledger)) is not None and info.importing:
+            raise LedgerImporting(command.ledger)
+        return await writer.submit_once(command, submit)
+
+    async def _await_indexes(self) -> None:
+        """Wait a while for the builds of indexes, because statements know only the indexes that are ready."""
+        clock, ledger = asyncio.get_running_loop().time, self.transaction.view.ledger
+        until_s = clock() + limits.QUERY_TIMEOUT_S
+
+        def is_building(table: str, name: str) -> bool:
+            state = self.writer.store.machine.ledgers.get(ledger)
+            found = None if state is None else state.tables.get(table)
+            return (
+                found is not None
+                and name in found.indexes
+                and found.indexes[name].progress.state == "building"
+            )
+
+        while any(is_building(*each) for each in self.transaction.pending.indexes):
+            if clock() >= until_s:
+                return
+            await asyncio.sleep(limits.INDEX_POLL_S)
