@@ -34,6 +34,7 @@ def check_contents(model: Model, machine: LedgerMachine, blocks_max: int = sys.m
             _expect(
                 what, (entry.declaration, entry.write_once_seq), (table.declaration, table.write_once_seq)
             )
+            _expect(f"sql of {what}", entry.sql, table.sql)
             if not table.active:
                 continue
             states = {each: index.state for each, index in table.indexes.items()}

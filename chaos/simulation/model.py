@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Sequence
+from copy import deepcopy
 from typing import TypeAlias
 
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from chaos.simulation.updates import updated
 from stele.format.expiring_key import expires_at
 from storage import limits
 from storage.commands import (
+    AlterTable,
     BuildIndex,
     CloseTime,
     Command,
@@ -31,6 +33,7 @@ from storage.commands import (
     CreateIndex,
     CreateLedger,
     CreateProvableIndex,
+    CreateSqlTable,
     CreateTable,
     DeclareTable,
     DropIndex,
@@ -54,6 +57,9 @@ from storage.commands import (
     SetLedger,
     SetRetention,
     SignApproval,
+    StartCounter,
+    Step,
+    Steps,
     Transact,
     UndropTable,
     UndropWithIndexes,
@@ -83,12 +89,14 @@ class Model:
         self.keeps_from_last_write = False
         self.expires_by_own_age = False
         self._at = 0
+        self._first: Command | None = None
         self._to_seal: dict[bytes, Ledger] = {}
         """Ledgers in which the current entry has erased from a table with a root."""
 
     def apply(self, index: int, group: Group) -> list[Answer]:
         """Runs the entry at `index`; entries come in their order."""
         self.index, self._at = index, group.at
+        self._first = next(iter(group.commands), None)
         answers = [self._command(command) for command in group.commands]
         while self._to_seal:
             self._seal(self._to_seal.popitem()[1])
@@ -155,6 +163,8 @@ class Model:
                 return self._sign(ledger, command)
             case BuildIndex():
                 return _continue_build(ledger, command)
+            case Steps():
+                return self._steps(ledger, command)
             case Transact():
                 return self._transact(ledger, command)
             case Erase():
@@ -254,6 +264,8 @@ class Model:
         if isinstance(command, CreateDeclaredTable):
             table.declaration = command.declaration
             table.write_once_seq = ledger.size if command.write_once else None
+        if isinstance(command, CreateSqlTable):
+            table.sql = command.sql
         return self._catalogue_block(ledger, command.table)
 
     def _declare_table(self, ledger: Ledger, command: DeclareTable) -> Answer:
@@ -264,9 +276,12 @@ class Model:
         if command.table_id not in ("", f"{command.table}@{table.created_seq}"):
             return Answer("table-dropped")
         before, was_write_once = table.declaration, table.write_once_seq is not None
-        if (command.declaration, command.write_once) == (before, was_write_once):
+        sql, replaced_sql = (
+            (command.sql, command.replaced_sql) if isinstance(command, AlterTable) else (table.sql, table.sql)
+        )
+        if (command.declaration, command.write_once, sql) == (before, was_write_once, table.sql):
             return Answer("unchanged")
-        if command.replaced != before or (
+        if (command.replaced, replaced_sql) != (before, table.sql) or (
             command.checked_seq is not None and command.checked_seq < table.last_seq
         ):
             return Answer("condition-failed")
@@ -275,7 +290,7 @@ class Model:
             return Answer("rule-refused")
         if was_write_once and not command.write_once:
             return Answer("write-once")
-        table.declaration = command.declaration
+        table.declaration, table.sql = command.declaration, sql
         if command.write_once and not was_write_once:
             table.write_once_seq = ledger.size
         for index in table.indexes.values():
@@ -412,19 +427,68 @@ class Model:
             case Erase():
                 return self._erase(ledger, found.wanted, found)
 
+    def _steps(self, ledger: Ledger, command: Steps) -> Answer:
+        """Unlike `apply`, the model undoes the steps after a refusal."""
+        if known := _known_answer(ledger, command):
+            return known
+        if command.steps and command is not self._first:
+            return Answer("malformed")
+        checked = [ledger.tables[each] for each in command.checked_tables if each in ledger.tables]
+        if any(each.last_seq > command.checked_seq for each in checked):
+            return Answer("condition-failed")
+        if refused := _refusal(ledger, replace(command, operations=())):
+            return Answer(refused)
+        before = deepcopy(ledger) if command.steps else ledger
+        shown = {place: len(indexes) for place, (indexes, _) in self._history.items()}
+        ledger.run_at = ledger.next_at(self._at)
+        answer = self._run(ledger, command)
+        ledger.run_at = None
+        if answer.kind != "committed":
+            self.ledgers[command.ledger] = before
+            for place, (indexes, values) in self._history.items():
+                del indexes[shown.get(place, 0) :], values[shown.get(place, 0) :]
+        elif command.idempotency_key is not None and not answer.repeated:
+            ledger.answers[command.idempotency_key] = command.request_digest, answer
+        return answer
+
+    def _run(self, ledger: Ledger, command: Steps) -> Answer:
+        size = ledger.size
+        for step in command.steps:
+            if (answer := self._step(ledger, step)).kind not in ("committed", "unchanged"):
+                return answer
+        if command.operations:
+            return self._transact(ledger, Transact(command.ledger, b"", 0, "", command.operations))
+        if command.idempotency_key is not None and ledger.size > size:
+            return self._next_block(ledger, ())
+        return Answer("committed", ledger.size - 1, repeated=ledger.size == size, at=ledger.last_at)
+
+    def _step(self, ledger: Ledger, step: Step) -> Answer:
+        """A step is like the command on its own, except that an index must not fail."""
+        if isinstance(step, StartCounter):
+            return self._start_counter(ledger, step)
+        size, answer = ledger.size, self._command(step)
+        if isinstance(step, Transact) or answer.kind != "committed":
+            return answer
+        for index in ledger.tables[step.table].indexes.values():
+            if index.failed and index.ready_seq >= size:
+                is_violated = _is_violated(table := ledger.tables[step.table], index, table.live())
+                return Answer("unique-violation" if is_violated else "index-value-too-large")
+        return answer
+
+    def _start_counter(self, ledger: Ledger, step: StartCounter) -> Answer:
+        if not ledger.has_counters_table:
+            ledger.has_counters_table = True
+            self._next_block(ledger, ())
+        counters = ledger.tables[step.table].counters
+        if step.column in counters:
+            return Answer("condition-failed")
+        counters.add(step.column)
+        return self._next_block(ledger, ())
+
     def _transact(self, ledger: Ledger, command: Transact, request: Request | None = None) -> Answer:
         key = command.idempotency_key
-        if key is not None and key in ledger.answers:
-            digest, first = ledger.answers[key]
-            if digest != command.request_digest:
-                return Answer("idempotency-key-reused")
-            known = [ledger.tables.get(operation.table) for operation in command.operations]
-            if any(table is not None and table.created_seq > first.seq for table in known):
-                return Answer("idempotency-key-reused")
-            return first._replace(repeated=True)
-        expired_at = None if key is None else expires_at(key)
-        if expired_at is not None and expired_at <= ledger.forgotten_until:
-            return Answer("idempotency-key-expired")
+        if known := _known_answer(ledger, command):
+            return known
         refused = _refusal(ledger, command)
         operations = refused or _without_updates(ledger, command.operations)
         if isinstance(operations, str):
@@ -527,6 +591,23 @@ class Model:
         if any(each.created_seq in ledger.roots for each in table.indexes.values()):
             self._to_seal[ledger.id] = ledger
         return self._next_block(ledger, fresh)
+
+
+def _known_answer(ledger: Ledger, command: Transact) -> Answer | None:
+    """The answer to an idempotency key that was used before, or may have been."""
+    key = command.idempotency_key
+    if key is not None and key in ledger.answers:
+        digest, first = ledger.answers[key]
+        if digest != command.request_digest:
+            return Answer("idempotency-key-reused")
+        known = [ledger.tables.get(operation.table) for operation in command.operations]
+        if any(table is not None and table.created_seq > first.seq for table in known):
+            return Answer("idempotency-key-reused")
+        return first._replace(repeated=True)
+    expired_at = None if key is None else expires_at(key)
+    if expired_at is not None and expired_at <= ledger.forgotten_until:
+        return Answer("idempotency-key-expired")
+    return None
 
 
 def _continue_build(ledger: Ledger, command: BuildIndex) -> Answer:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from chaos.simulation.rules import Request, Rules
 from stele.rules.declaration import Declaration
+from stele.rules.sql import Sql
 
 
 class Answer(NamedTuple):
@@ -114,6 +115,9 @@ class Table:
     changes: list[Change] = field(default_factory=list)
     declaration: Declaration | None = None
     write_once_seq: int | None = None
+    sql: Sql | None = None
+    counters: set[str] = field(default_factory=set)
+    """The columns that have a counter."""
 
     def live(self) -> dict[str, bytes]:
         """The contents of the live documents."""
@@ -150,14 +154,17 @@ class Ledger:
     """As in `storage.rows.LedgerRow`."""
     requests: dict[bytes, Request] = field(default_factory=dict)
     has_roots_table: bool = False
+    has_counters_table: bool = False
+    run_at: int | None = None
+    """While steps are applied, the time of their blocks."""
     roots: dict[int, Root] = field(default_factory=dict)
     """As of the newest seal, by the block that created the index."""
     root_blocks: dict[int, dict[int, Root | None]] = field(default_factory=dict)
     """The root documents that each block has written or deleted."""
 
     def next_at(self, now: int) -> int:
-        """The time of the next block. No two have the same, and none has one that a reader was told about."""
-        return max(now, self.last_at + 1, self.closed_at + 1)
+        """The time of the next block. Only steps share one, and none has one that a reader was told about."""
+        return self.run_at or max(now, self.last_at + 1, self.closed_at + 1)
 
     def named(self, name: str) -> list[Table]:
         """All tables that have or had this name."""

@@ -25,6 +25,7 @@ from chaos.simulation.node import SimulatedNode
 from chaos.simulation.promises import Promises
 from chaos.simulation.provable_workload import BUILD_DOCUMENTS, ProvableWorkload
 from chaos.simulation.scheduler import Scheduler, Sink
+from chaos.simulation.stepped_workload import SteppedWorkload
 from chaos.simulation.violation import Violation
 from chaos.simulation.workload import Workload
 from consensus.errors import NotLeader, TooManyProposals
@@ -42,7 +43,7 @@ _WINDOW_TICKS = 2
 """Ticks until a follower acknowledges a window of snapshot chunks: one for a probe, and one for the write."""
 _DECLARED_ONE_IN = 6
 """Seeds with declared and write-once tables. These refuse more, so other rules are reached less often. Every
-second one of them has provable indexes."""
+second one of them has provable indexes, and every eighth one also transactions of several steps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,6 +81,7 @@ class World:
         self._is_declared = seed % _DECLARED_ONE_IN == 1
         self.limits = small_limits(rng) | small_storage_limits(seed)
         self._is_provable = self._is_declared and seed // _DECLARED_ONE_IN % 2 == 1
+        self._has_steps = self._is_provable and seed // _DECLARED_ONE_IN % 8 == 7
         if self._is_provable:
             self.limits["INDEX_BUILD_DOCUMENTS"] = BUILD_DOCUMENTS
         self.upgraded_s = upgraded_s(seed, self.weather.seconds)
@@ -147,6 +149,8 @@ class World:
     @cached_property
     def _workload(self) -> Workload:
         rng = self.scheduler.rng
+        if self._has_steps:
+            return SteppedWorkload(rng, self.promises.model)
         declared = ProvableWorkload if self._is_provable else DeclaredWorkload
         return declared(rng, self.promises.model) if self._is_declared else Workload(rng)
 

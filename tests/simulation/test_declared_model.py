@@ -18,6 +18,7 @@ from chaos.simulation.model import Model
 from chaos.simulation.promises import answer_of
 from chaos.simulation.provable_workload import BUILD_DOCUMENTS, ProvableWorkload
 from chaos.simulation.reviewers import review
+from chaos.simulation.stepped_workload import SteppedWorkload
 from chaos.simulation.workload import RULED
 from node.api.v1.journal import block_body
 from node.stamps import Stamps
@@ -131,3 +132,11 @@ def test_provable_indexes_agree_with_the_model(seeds, tmp_path, monkeypatch):
         "root": ("bucket", "split", "erased", "deleted"),
     }
     assert [(name, kind) for name, kinds in reached.items() for kind in kinds if not counts[name, kind]] == []
+
+
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 50), marks=pytest.mark.slow)])
+def test_steps_agree_with_the_model(seeds, tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", BUILD_DOCUMENTS)
+    counts = sum((play(seed, tmp_path / str(seed), SteppedWorkload, 7) for seed in seeds), Counter())
+    reached = "committed", "table-unknown", "constraint-violation", "malformed"
+    assert [kind for kind in reached if not counts["Steps", kind]] == []
