@@ -37,6 +37,7 @@ from storage.commands import (
 from storage.limits import LEDGERS_MAX
 from storage.outcomes import LedgerChanged, Outcome, Refused
 from storage.store import Store
+from storage.versions.command_versions import LATEST_VERSION
 
 Record = dict[str, str | int]
 
@@ -94,6 +95,10 @@ class LedgerActs:
         if first_id is None:
             outcome = await self.committer.commit_step(command, check=check)
         else:
+            if self.store.required_version < LATEST_VERSION:
+                # Admission proposes the newest version, which these blocks may need. They would overtake it.
+                self.committer.admit(command)
+                await self.committer.settle()
             if self.store.machine.accepts(command, self.stamps.now_us()):
                 ledger_id = first_id
             outcome = await self.submit(command, by)

@@ -43,6 +43,8 @@ from storage.outcomes import Committed
 from storage.store import Store
 from storage.view import View
 
+_SEQ_SIZE_BYTES = 6
+
 QLDB_STRANDS_KEPT = 64
 """Ledgers whose QLDB journal tree is cached."""
 
@@ -280,13 +282,15 @@ class Strands:
 
     def table_of(self, ledger: str, qldb_id: str) -> str | None:
         """Convert QLDB's id of a table to the id in the catalogue."""
-        created = self.store.transaction(ledger, id_bytes(qldb_id)) if is_id(qldb_id) else None
-        if not isinstance(created, Committed):
+        if not is_id(qldb_id):
             return None
-        leaves = map(decode_leaf, self.store.journal(ledger).block(created.seq).leaves)
-        found = (
-            make_table_id(each.key, created.seq) for each in leaves if each.table.startswith(CATALOGUE_TABLE)
-        )
+        journal, given = self.store.journal(ledger), id_bytes(qldb_id)
+        created = self.store.transaction(ledger, given)
+        seq = created.seq if isinstance(created, Committed) else int.from_bytes(given[-_SEQ_SIZE_BYTES:])
+        if seq >= journal.size or _id_of_block(journal, seq) != given:
+            return None
+        leaves = map(decode_leaf, journal.block(seq).leaves)
+        found = (make_table_id(each.key, seq) for each in leaves if each.table.startswith(CATALOGUE_TABLE))
         return next(found, None)
 
     def table_id(self, view: View, table: str) -> str:
@@ -297,8 +301,8 @@ class Strands:
         return self.id_of(view, found.created_seq)
 
     def id_of(self, view: View, created_seq: int) -> str:
-        """QLDB's id of the table or index that a block created: its transaction's id."""
-        return id_text(bytes.fromhex(parse_header(self.store.journal(view.ledger).header(created_seq)).tx))
+        """QLDB's id of the table or index that a block created."""
+        return id_text(_id_of_block(self.store.journal(view.ledger), created_seq))
 
     def index_of(self, view: View, table: str, given: str) -> str | None:
         """Resolve `given`, an index name or a QLDB index id, to the index name; None if unknown."""
@@ -306,3 +310,11 @@ class Strands:
         if any(each.name == given for each in indexes):
             return given
         return next((each.name for each in indexes if self.id_of(view, each.created_seq) == given), None)
+
+
+def _id_of_block(journal: Journal, seq: int) -> bytes:
+    """The transaction's id. In a transaction of several blocks, the earlier ones put their number into it."""
+    commit = journal.block(seq).commit()
+    if not journal.continues(seq, commit):
+        return commit.tx
+    return commit.tx[:-_SEQ_SIZE_BYTES] + seq.to_bytes(_SEQ_SIZE_BYTES)

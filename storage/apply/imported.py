@@ -11,6 +11,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Literal
 
+import msgspec
+
 from stele.format.block import Header, parse_header
 from stele.format.canonical import parse_object
 from stele.format.erasure import parse_erasure, signatures_of_erasure
@@ -178,9 +180,11 @@ def _append(
     if header.ledger != state.row.id.hex() or header.prev != state.head.hex():
         raise BlockInvalid(f"block {header.seq} does not continue the journal of {state.name!r}")
     at = header.at_us
-    if at <= state.last_at and header.kind != "correction":
+    if at == state.last_at and _continues_run(state, transition, header):
+        _check_upgraded(transition, header)
+    elif at <= state.last_at and header.kind != "correction":
         raise BlockInvalid(f"block {header.seq} is not later than the one before")
-    if transition.has_committed(state, bytes.fromhex(header.tx)):
+    elif transition.has_committed(state, bytes.fromhex(header.tx)):
         raise BlockInvalid(f"block {header.seq} has the transaction id of an earlier one")
     key = _idempotency_key(header, block)
     stored = rows.StoredBlock(block.header, block.information)
@@ -214,6 +218,18 @@ def _append(
     outcome = Committed(header.seq, at, bytes.fromhex(header.tx), ())
     # The request that came with the key is not known: a repeated one is refused.
     transition.record_commit(state, outcome, b"" if key is None else keys.request_hash(key))
+
+
+def _continues_run(state: LedgerState, transition: Transition, header: Header) -> bool:
+    """Whether a block is a further step of the transaction in the block before it (steps.py)."""
+    before = parse_header(transition.block(state, header.seq - 1).header)
+    return before.kind == header.kind == "tx" and before.tx == header.tx
+
+
+def _check_upgraded(transition: Transition, header: Header) -> None:
+    """Refuse a block that members of the last release would refuse, or the replicas would diverge."""
+    if transition.legacy.imports_no_steps:
+        raise BlockInvalid(f"block {header.seq} needs a newer release: upgrade all nodes, and import again")
 
 
 def _idempotency_key(header: Header, block: ImportedBlock) -> str | None:
@@ -283,6 +299,8 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     if root.hex() != header.revision_root:
         raise BlockInvalid(f"the revisions of block {header.seq} are not those that its header names")
     checked = _checked(state, transition, header, block)
+    if any(table.name == CATALOGUE_TABLE and _has_sql(each.payload) for table, _, each in checked):
+        _check_upgraded(transition, header)
     tx = bytes.fromhex(header.tx)
     stored = rows.transaction_block(
         ledger=state.row.id,
@@ -314,6 +332,10 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     write_changes(state, transition, changes, header.seq)
 
 
+def _has_sql(entry: bytes) -> bool:
+    return "sql" in msgspec.json.decode(entry)  # Older members refuse even a null.
+
+
 def _checked(
     state: LedgerState, transition: Transition, header: Header, block: ImportedBlock
 ) -> list[tuple[TableState, Leaf, ImportedRevision]]:
@@ -342,7 +364,8 @@ def _checked(
         found.append((table, leaf, revision))
 
     def exists(name: str, key: str) -> bool:
-        return (state.tables[name].id, key) in newest or has_key(state, transition, name, key)
+        own = newest.get((state.tables[name].id, key))
+        return has_key(state, transition, name, key) if own is None else own.op == "put"
 
     check_references(header.seq, puts, exists)
     return found

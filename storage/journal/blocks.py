@@ -15,7 +15,7 @@ from storage import keys, rows
 from storage.database.disk import Disk
 from storage.errors import BlockUnknown, InvariantBroken
 from storage.journal.erased_counts import erased_sides
-from storage.ledger_state import LedgerState, stored_block, stored_blocks
+from storage.ledger_state import CATALOGUE_TABLE, LedgerState, stored_block, stored_blocks
 from storage.scans import LEAF_MAX, revision_of
 from storage.view import Revision
 
@@ -243,12 +243,26 @@ class Journal:
                 high = middle
         return low - 1 if low else None
 
+    def continues(self, seq: int, commit: rows.Commit) -> bool:
+        """Whether block `seq`, with this commit, is followed by another block of its transaction."""
+        if seq + 1 >= self.size or commit.kind != "tx":
+            return False
+        last = self._disk.get(keys.transaction(self._state.number, commit.tx))
+        # Before UNIQUE_ID_VERSION, two transactions could have one id, but not one time.
+        return int.from_bytes(last or b"") > seq and self.block(seq + 1).commit().at == commit.at
+
     def run_start(self, seq: int) -> int:
         """The first block of the transaction that has made block `seq`."""
-        tx = parse_header(self.header(seq)).tx
-        while seq and parse_header(self.header(seq - 1)).tx == tx:
+        own = self.block(seq).commit()
+        while seq and (before := self.block(seq - 1).commit()).tx == own.tx and before.at == own.at:
             seq -= 1
         return seq
+
+    def written_leaves(self, seq: int) -> list[Leaf]:
+        """The leaves of the documents in users' tables, of the transaction whose last block is `seq`."""
+        blocks = map(self.block, range(self.run_start(seq), seq + 1))
+        leaves = (each for block in blocks for each in self.own_leaves(block))
+        return [each for each in leaves if table_name(each.table) != CATALOGUE_TABLE]
 
     def is_past(self, at: int, latest: int) -> bool:
         """Whether no later block can get a time at or below `at`: what was committed by then is final.

@@ -16,7 +16,7 @@ from stele.rules.system import CONTEXTS_TABLE, system_kind
 from storage.errors import TableUnknown
 from storage.journal.blocks import Journal, Leaf, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
-from storage.rows import RevisionRow, StoredBlock
+from storage.rows import Commit, RevisionRow
 from storage.store import Store
 from storage.view import TableInfo, View
 
@@ -38,6 +38,8 @@ TAG_LENGTH = 16
 
 _CATALOGUE_ID = make_table_id(CATALOGUE_TABLE, 0)
 
+_CONTINUES = b',"continues":true'
+
 _OVERHEAD_SIZE_BYTES = 300
 """Approximate memory overhead of a cached event."""
 
@@ -46,12 +48,14 @@ class Shown(NamedTuple):
     """A block as a stream shows it.
 
     `event` is empty for a block without changes in the followed tables. `tables` are the names of tables that
-    the block creates or drops; `revisions` is the number of leaves that were read for it.
+    the block creates or drops; `revisions` is the number of leaves that were read for it. With
+    `continues`, the block's transaction goes on in the next block.
     """
 
     event: bytes
     tables: tuple[str, ...]
     revisions: int
+    continues: bool
 
 
 class SharedEvents:
@@ -114,6 +118,7 @@ class Feed:
         self._ledger = ledger
         self._next_seq = next_seq
         self._shown_seq = next_seq - 1
+        self._is_within_run = 0 < next_seq < self.journal.size and self.journal.run_start(next_seq) < next_seq
         self.names = tables
         self._tables = frozenset[str]() if tables else None
         self._end: Problem | None = None
@@ -186,10 +191,12 @@ class Feed:
             for name in shown.tables:
                 if name in self.names:
                     self._follow(name, seq)
+            # A consumer that waits for the end of a transaction needs its last block, even if that is empty.
+            ends_run, self._is_within_run = self._is_within_run and not shown.continues, shown.continues
             if shown.event:
                 events.append(shown.event)
                 self._shown_seq = seq
-            elif self._has_ended or seq - self._shown_seq >= STREAM_PROGRESS_BLOCKS:
+            elif ends_run or self._has_ended or seq - self._shown_seq >= STREAM_PROGRESS_BLOCKS:
                 events.append(self.place())
             size_bytes += len(shown.event)
             revisions += shown.revisions
@@ -210,7 +217,8 @@ class Feed:
         if self._shown_seq >= seq:
             return b":\n\n"
         self._shown_seq = seq
-        return _event(self.journal, seq, self.journal.block(seq), [], None)
+        commit = self.journal.block(seq).commit()
+        return _event(self.journal, seq, commit, [], None, _CONTINUES if self._is_within_run else b"")
 
 
 def _shown(journal: Journal, view: View, seq: int, tables: frozenset[str] | None) -> Shown:
@@ -228,8 +236,9 @@ def _shown(journal: Journal, view: View, seq: int, tables: frozenset[str] | None
             context = row
         if _is_followed(journal, tables, leaf.table):
             revisions.append(_revision(leaf, row))
-    erasure, leaves = None, block.leaves
-    if not block.leaves and block.commit().kind == "erasure":
+    erasure, leaves, commit = None, block.leaves, block.commit()
+    continues = journal.continues(seq, commit)
+    if commit.kind == "erasure":
         erasure = parse_erasure(block.information)
         if not _is_context(journal, erasure.table):
             erasure = erasure if _is_followed(journal, tables, erasure.table) else None
@@ -242,8 +251,8 @@ def _shown(journal: Journal, view: View, seq: int, tables: frozenset[str] | None
     if tables is None or revisions or erasure is not None:
         shown = () if context is None else (context.payload, context.erased_by)
         author = author_members(principal_in(block.information), *shown) if revisions or erasure else b""
-        event = _event(journal, seq, block, revisions, erasure, author)
-    return Shown(event, tuple(catalogue), len(leaves))
+        event = _event(journal, seq, commit, revisions, erasure, author + (_CONTINUES if continues else b""))
+    return Shown(event, tuple(catalogue), len(leaves), continues)
 
 
 def _is_followed(journal: Journal, tables: frozenset[str] | None, table_id: str) -> bool:
@@ -257,12 +266,12 @@ def _is_context(journal: Journal, table_id: str) -> bool:
 def _event(
     journal: Journal,
     seq: int,
-    block: StoredBlock,
+    commit: Commit,
     revisions: list[bytes],
     erasure: Erasure | None,
-    author: bytes = b"",
+    members: bytes,
 ) -> bytes:
-    commit, erased = block.commit(), b""
+    erased = b""
     if erasure is not None:
         document = _document(erasure.table, erasure.key)
         erased = b',"erasure":{%b,"versions":%b}' % (document, encode(erasure.versions))
@@ -274,7 +283,7 @@ def _event(
         commit.tx.hex().encode(),
         commit.prev.hex().encode(),
         b",".join(revisions),
-        erased + author,
+        erased + members,
     )
 
 

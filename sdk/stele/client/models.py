@@ -130,7 +130,8 @@ class Change(Result, frozen=True, omit_defaults=True):
     """The changes of a block. Pass `position` to Ledger.changes to resume after it.
 
     `kind` is "tx" for a transaction; blocks of other kinds have no revisions. `prev` is the hash of the
-    previous block. `principal`, `context` and `context_erased` are as in Revision.
+    previous block. `principal`, `context` and `context_erased` are as in Revision. With `continues`, more
+    changes of the same transaction follow.
     """
 
     seq: int
@@ -144,6 +145,7 @@ class Change(Result, frozen=True, omit_defaults=True):
     principal: str | None = None
     context: dict[str, Any] | None = None
     context_erased: int | None = None
+    continues: bool = False
 
 
 class Put(msgspec.Struct, frozen=True, tag_field="op", tag="put"):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections import deque
 from collections.abc import Iterator
+from itertools import groupby
 from typing import Any
 
 import msgspec
@@ -46,6 +47,7 @@ class _Header(msgspec.Struct):
     seq: int
     at: str
     kind: str
+    tx: str
 
 
 class _Revision(msgspec.Struct):
@@ -159,6 +161,8 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
         if not source.rewindable:
             raise InputError("the export must be read twice: give a regular file")
         last_seq = until.seq if until.at_us is None else _seq_at(export.reread(source), until.at_us)
+        if until.seq is not None:
+            _check_between_transactions(export.reread(source), until.seq)
     places = report.withheld_places
     withheld = sum(
         last_seq is None or seq <= last_seq for table in places.tables for seq, _ in places.of(table)
@@ -171,6 +175,21 @@ def _early_end(export: VerifiedExport, until: Until, observer: Observer) -> Earl
     if last_seq is not None and last_seq < report.first_seq:
         raise InputError(f"{file} has no block from before that end")
     return None if last_seq is None else EarlyEnd(export, last_seq, observer)
+
+
+def _check_between_transactions(lines: Iterator[bytes], last_seq: int) -> None:
+    """Raise InputError if the transaction of block `last_seq` goes on in the next block."""
+    next(lines)
+    headers = (_decode(each).header for each in lines)
+    for _, run in groupby(headers, key=lambda each: (each.tx, each.at)):
+        seqs = [each.seq for each in run]
+        if seqs[0] <= last_seq < seqs[-1]:
+            raise InputError(
+                f"blocks {seqs[0]} to {seqs[-1]} are one transaction, and an import cannot end within it: "
+                f"give --until-seq {seqs[0] - 1} or --until-seq {seqs[-1]}. Nothing was imported"
+            )
+        if seqs[-1] >= last_seq:
+            return
 
 
 def _resumable(ledger: BlockingLedger, lines: Iterator[bytes], size: int) -> Iterator[bytes]:

@@ -328,6 +328,7 @@ def examine(
     erasing_period = Map(store.scratch, None, int, bool)
     changes = Changes(ledger)
     latest = now(CLOCKS_DIFFER_MAX)
+    counted = "", ""  # The blocks of a transaction share their id and time.
     try:
         for number, line in enumerate(lines):
             verifier.feed(line)
@@ -385,10 +386,14 @@ def examine(
             signers.update(_signers(block))
             if block.header.kind != "tx" or is_of_roots:
                 continue
-            found.transactions += 1
+            is_new, counted = (
+                counted != (block.header.tx, block.header.at),
+                (block.header.tx, block.header.at),
+            )
+            found.transactions += is_new
             outline = block.info.qldb
             found.imported += isinstance(outline, str) and imported_block_hash(outline) is not None
-            writers[block.info.by] += 1
+            writers[block.info.by] += is_new
             written[block.info.by] += revisions
         result = verifier.finish()
     except NewerFormat:

@@ -44,6 +44,7 @@ def _event(
     data = {"ledger": ledger, "table": table, "table_id": table_id, "key": key, **members}
     data |= {"seq": change.seq, "tx": change.tx, "principal": change.principal}
     data |= {"context": change.context or None, "context_erased": change.context_erased}
+    data |= {"continues": change.continues or None}
     known = {name: value for name, value in data.items() if value is not None}
     body = msgspec.json.encode({"id": event_id, "type": kind, "timestamp": change.at, "data": known})
     return Event(event_id, kind, f"{ledger}/{table}/{key}", body)

@@ -117,6 +117,8 @@ export interface Change {
   revisions: ChangedRevision[];
   /** The inclusive ranges of versions that this block has erased. */
   erasure?: { table: string; tableId: string; key: string; versions: [number, number][] };
+  /** More changes of the same transaction follow. */
+  continues?: true;
   principal?: string;
   context?: Data;
 }
