@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from stele.gateway.catalogue.messages import CatalogueError
-from stele.gateway.catalogue.names import is_qualified_name, name_parts
 from stele.gateway.catalogue.privileges import PRIVILEGES, has_privilege
 from stele.gateway.catalogue.rows import NO_MODIFIER, Rows
 from stele.gateway.catalogue.system_types import (
@@ -29,6 +28,7 @@ from stele.gateway.catalogue.values import (
     unsupported,
     untyped,
 )
+from stele.query.postgres.names import is_qualified_name, name_parts
 from stele.query.postgres.quoting import KEYWORDS, PLACE, PLAIN
 
 _MODIFIER = f"CASE WHEN {{1}} IS NULL THEN {NO_MODIFIER} ELSE greatest({{1}}, -1) END"

@@ -9,7 +9,6 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
-from stele.gateway.catalogue.names import name_parts
 from stele.gateway.catalogue.rows import SCHEMAS, Rows
 from stele.gateway.catalogue.system_types import (
     INTEGERS,
@@ -24,6 +23,7 @@ from stele.gateway.catalogue.system_types import (
     stored_as,
 )
 from stele.query.postgres import arrays
+from stele.query.postgres.names import name_parts
 from stele.query.postgres.sqlstates import Failed
 
 UNKNOWN = "unknown"
