@@ -19,7 +19,7 @@ from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
 from node.query.missed import MissedFieldCheck
-from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, TakeNumbers
+from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, SkipNumbers, TakeNumbers
 from node.query.postgres import PostgresMetadata, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, entry_of
 from stele.format.errors import CanonicalError, InvalidName
@@ -45,7 +45,7 @@ from stele.rules.declaration import Declaration, Field
 from stele.rules.errors import ConstraintViolated
 from stele.rules.table import TableEntry
 from stele.rules.value_types import Types
-from stele.wire.postgres import PAGE_RULE, command_tag
+from stele.wire.postgres import PAGE_RULE, LastNumbers, command_tag
 from stele.wire.problem_rules import ANSWER_RULE
 
 _LESS = "select less, page it with ORDER BY, LIMIT and OFFSET"
@@ -257,11 +257,13 @@ def execute(
     if ask.rows_max is None:  # The client may end a stream early, and with it a worker.
         used = [each for each in _observed(planned.readings, readers) if each.index is not None]
         send(Read([replace(each, statements=0) for each in used]))
+    context.numbers, context.skip_numbers = partial(_numbers, read_pages), partial(_skip_numbers, read_pages)
+    if ask.numbers is not None:
+        context.counted.earlier, context.counted.last = ask.numbers.current, ask.numbers.last
     try:
         if planned.changes is not None:
             context.as_stored = partial(_as_stored, tables, values)
             context.defaults = partial(_defaults, context, values)
-            context.numbers = partial(_numbers, read_pages)
             # In PostgreSQL's dialect, other statements delete only to give a row another key.
             lists_deletes = postgres is None or postgres.description.command == "DELETE"
             changed = _changed(planned.changed(readers, parameters, context), ask, values, lists_deletes)
@@ -270,7 +272,9 @@ def execute(
             if postgres is not None:
                 returned = changed.lines if postgres.description.columns else b""
                 rows_changed = changed.lines.count(b"\n")
-                changed = replace(changed, lines=found.take() + returned, tag=tag(rows_changed))
+                changed = replace(
+                    changed, lines=found.take() + returned, tag=tag(rows_changed), numbers=_taken(context)
+                )
                 changed = replace(changed, sources=planned.sources(parameters, context) or None)
             return replace(
                 changed, documents_read=context.rows, statement=shown, warnings=tuple(context.warnings)
@@ -295,6 +299,7 @@ def execute(
             warnings=warnings,
             sources=sources,
             tag=tag(found.rows),
+            numbers=_taken(context),
         )
     except _PageFull as error:
         may_stream = postgres is not None and not ask.is_cosigned
@@ -482,6 +487,15 @@ def _changed(
 
 def _numbers(read_pages: ReadPages, table: str, column: str, count: int) -> Sequence[int]:
     return read_pages([TakeNumbers(table, column, count)])[0].numbers
+
+
+def _skip_numbers(read_pages: ReadPages, table: str, column: str, number: int) -> None:
+    read_pages([SkipNumbers(table, column, str(number))])
+
+
+def _taken(context: RunContext) -> LastNumbers | None:
+    use = context.counted
+    return LastNumbers(use.current, use.last) if use.current else None
 
 
 def _defaults(context: RunContext, values: Codec, fields: tuple[Field, ...]) -> dict[str, Value]:

@@ -15,7 +15,7 @@ from stele.query.plan.observed import Observed
 from stele.query.plan.past import Past
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.schema import SchemaChange, Table
-from stele.wire.postgres import DEFAULT_ZONE, dialect_members
+from stele.wire.postgres import DEFAULT_ZONE, LastNumbers, dialect_members
 
 
 class Postgres(msgspec.Struct, frozen=True):
@@ -104,6 +104,9 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     as_of_us: int | None = None
     """The time as of which the request reads all tables, for warnings about mirrored ones."""
 
+    numbers: LastNumbers | None = None
+    """The session's numbers, for currval and lastval."""
+
 
 class Wants(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: a request for documents."""
@@ -181,6 +184,9 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
 
     tag: str = ""
     """The command tag of a statement in PostgreSQL's dialect."""
+
+    numbers: LastNumbers | None = None
+    """The numbers that the statement has taken from counters."""
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):

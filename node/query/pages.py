@@ -191,10 +191,17 @@ class LagWarnings(_Request, frozen=True):
 
 
 class TakeNumbers(_Request, frozen=True):
-    """Allocates `count` values of a serial or identity column. It is the only request that writes."""
+    """Allocates `count` values of a serial or identity column. Unlike most requests, it writes."""
 
     column: str
     count: int
+
+
+class SkipNumbers(_Request, frozen=True):
+    """Moves a column's counter forward to `number`, which is a text because it may exceed 63 bits."""
+
+    column: str
+    number: str
 
 
 DocumentRead = ByKey | ByVersions | Scan | ByIndex
@@ -218,6 +225,7 @@ Wanted = (
     | CoverageWarnings
     | LagWarnings
     | TakeNumbers
+    | SkipNumbers
 )
 """Any request for data from a running statement to its own node. `StatementReads.page` answers it."""
 

@@ -32,6 +32,7 @@ from node.query.pages import (
     Page,
     PastDeclaration,
     Scan,
+    SkipNumbers,
     SurveyIndex,
     SurveyKeys,
     TakeNumbers,
@@ -99,7 +100,9 @@ COMMIT_DISORDER_US = 2_000_000
 PostgreSQL reads its clock before it writes a commit, so commit times ascend only roughly.
 """
 
-_Unnamed = TakeNumbers | PastDeclaration | WalkChanges | CoverageWarnings | LagWarnings | TimesAscend
+_Unnamed = (
+    TakeNumbers | SkipNumbers | PastDeclaration | WalkChanges | CoverageWarnings | LagWarnings | TimesAscend
+)
 """Requests that do not add their table to the set of tables that the statement has read."""
 
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
@@ -262,12 +265,16 @@ class StatementReads:
                 return Page([], warnings=await self._coverage_warnings(wanted.past))
             case LagWarnings():
                 return Page([], warnings=await self._lag_warnings(wanted))
-            case TakeNumbers():
-                return Page([], numbers=await self._take_numbers(wanted))
+            case TakeNumbers() | SkipNumbers():
+                return Page([], numbers=await self._count(wanted))
 
-    async def _take_numbers(self, wanted: TakeNumbers) -> Sequence[int]:
+    async def _count(self, wanted: TakeNumbers | SkipNumbers) -> Sequence[int]:
         if self.counters is None or self.transaction is None:
-            raise Problem("query-invalid", "a statement that only reads cannot number new rows")
+            raise Problem("query-invalid", "a statement that only reads cannot change a counter")
+        require(self.sender.principal, "write", self.view.ledger, wanted.table)
+        if isinstance(wanted, SkipNumbers):
+            await self.counters.skip_to(self.transaction, wanted.table, wanted.column, int(wanted.number))
+            return ()
         return await self.counters.take(self.transaction, wanted.table, wanted.column, wanted.count)
 
     async def _view_of(self, table: str, past: Snapshot) -> View:

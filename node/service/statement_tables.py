@@ -28,6 +28,7 @@ SEARCHED_LENGTH_MAX = 8_192
 """The length of the longest statement that the event loop searches for names. Others get all tables."""
 
 _command = re.compile(r"\s*(select|with|insert|update|delete)\b").match
+_names_counter = re.compile(r"(?:next|set|curr)val|pg_get_serial_sequence").search
 _words = re.compile(r"\w+", re.ASCII).findall
 _words_with_hyphens = re.compile(r"[\w-]+", re.ASCII).findall
 
@@ -91,6 +92,8 @@ def _used_by(statement: str, schema: _Schema) -> set[str] | None:
     if len(statement) > SEARCHED_LENGTH_MAX or may_read_past(statement):
         return None
     text = fold(statement)
+    if _names_counter(text):  # The name of a sequence or table is a value then, and may be computed.
+        return None
     if (command := _command(text)) is None:
         return None
     words = {*_words(text), *_words_with_hyphens(text)}

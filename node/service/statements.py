@@ -55,7 +55,7 @@ from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
 from stele.wire.ledgers import has_left
-from stele.wire.postgres import Description, command_tag
+from stele.wire.postgres import Description, LastNumbers, command_tag
 from storage.apply.moving import stopped_by
 from storage.errors import LedgerImporting
 from storage.ledger_state import CATALOGUE_TABLE
@@ -90,6 +90,8 @@ class Done(NamedTuple):
     warnings: tuple[str, ...] = ()
     erased: int | None = None
     tag: str = ""
+    numbers: LastNumbers | None = None
+    """The numbers that the statement has taken from counters."""
 
 
 class Commit(NamedTuple):
@@ -296,7 +298,14 @@ class Statements:
 
     async def _result_in_transaction(self, sender: Sender, transaction: Transaction, found: Answer) -> Done:
         erased = await StatementReads(sender, self.views, transaction.view, transaction).erased(found.sources)
-        return Done(found.lines, transaction.read_seq, warnings=found.warnings, erased=erased, tag=found.tag)
+        return Done(
+            found.lines,
+            transaction.read_seq,
+            warnings=found.warnings,
+            erased=erased,
+            tag=found.tag,
+            numbers=found.numbers,
+        )
 
     async def evaluate(
         self,
@@ -525,7 +534,8 @@ class Statements:
             if not description.columns:
                 op = "delete" if description.command == "DELETE" else "put"
                 tag = command_tag(description.command, sum(each.op == op for each in leaves))
-                return Done(b"[]\n", first.seq, repeated=True, tag=tag)
+                unknown = LastNumbers({}, "") if description.command == "INSERT" else None
+                return Done(b"[]\n", first.seq, repeated=True, tag=tag, numbers=unknown)
             found = await self._run(sender, replay, ask)
         except Problem as error:
             if error.kind.retryable or error.status == 401:

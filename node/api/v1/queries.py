@@ -38,7 +38,15 @@ from stele.query.postgres import tokens as postgres_tokens
 from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
 from stele.wire.documents import QueryRows
-from stele.wire.postgres import DEFAULT_ZONE, DIALECT, NOW_HEADER, USER_HEADER, Description, TextRows
+from stele.wire.postgres import (
+    DEFAULT_ZONE,
+    DIALECT,
+    NOW_HEADER,
+    USER_HEADER,
+    Description,
+    LastNumbers,
+    TextRows,
+)
 from stele.wire.query_time import PROGRESS
 from storage.commands import SignedOperation
 from storage.view import View
@@ -201,7 +209,7 @@ async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple
     """
     body, canonical = await _parsed(call, bodies, kind)
     call.is_postgres = body.dialect == DIALECT
-    for name in ("types", "strict") if call.is_postgres else ("parameter_types", "time_zone"):
+    for name in ("types", "strict") if call.is_postgres else ("parameter_types", "time_zone", "numbers"):
         if getattr(body, name):
             raise Problem("invalid-field", f"{name} belongs to another dialect", field=name)
     if call.is_postgres and not all(each is None or type(each) is str for each in body.parameters):
@@ -248,6 +256,9 @@ def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> State
         strict=body.strict,
         types=body.types or None,
         postgres=postgres,
+        numbers=None
+        if body.numbers is msgspec.UNSET
+        else LastNumbers(body.numbers.current, body.numbers.last),
         now=None if now_us is None else int(now_us),
         timeout_s=timeout_s,
         user=stated if stated and call.principal.name == ANONYMOUS.name else call.principal.name,

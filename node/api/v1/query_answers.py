@@ -59,9 +59,10 @@ def _columns_and_rows(lines: bytes) -> tuple[bytes, bytes]:
 
 
 def _last_members(done: Done) -> bytes:
-    """The JSON fragment that ends a query's response: `tag`, `erased`, `warnings` and `notices`, if set."""
+    """The JSON fragment that ends a query's response: `tag`, `erased` and so on, if set."""
     members = b',"tag":' + encode(done.tag) if done.tag else b""
     members += b"" if done.erased is None else b',"erased":%d' % done.erased
+    members += b"" if done.numbers is None else b',"numbers":' + encode(done.numbers)
     if not done.warnings:
         return members
     # PostgreSQL has one kind of warning.

@@ -469,6 +469,13 @@ class ProvedState(msgspec.Struct, kw_only=True, frozen=True):
 # --- queries ----------------------------------------------------------------------
 
 
+class SessionNumbers(Strict, kw_only=True, frozen=True):
+    """The latest number of each counter, by `table.column`, and the key of the very latest."""
+
+    current: dict[str, Annotated[str, Meta(pattern="^-?[0-9]{1,19}$")]]
+    last: str
+
+
 class QueryBody(Strict, kw_only=True, frozen=True):
     """A PartiQL statement.
 
@@ -478,7 +485,8 @@ class QueryBody(Strict, kw_only=True, frozen=True):
 
     In the `dialect` "postgres", the statement has $1, $2 and so on, and `parameters` are texts or nulls.
     `parameter_types` are names of PostgreSQL's types; the node infers those that are null or left out.
-    `time_zone` is a value of PostgreSQL's setting TimeZone, by default UTC.
+    `time_zone` is a value of PostgreSQL's setting TimeZone, by default UTC. `numbers` has the session's state
+    for currval and lastval, merged from the `numbers` of earlier responses.
     """
 
     statement: Annotated[str, Meta(min_length=1, max_length=QUERY_SIZE_BYTES_MAX)]
@@ -490,6 +498,7 @@ class QueryBody(Strict, kw_only=True, frozen=True):
     dialect: Literal["partiql", "postgres"] = "partiql"
     parameter_types: tuple[Annotated[str, Meta(max_length=63)] | None, ...] = ()
     time_zone: Annotated[str, Meta(min_length=1, max_length=63)] | UnsetType = UNSET
+    numbers: SessionNumbers | UnsetType = UNSET
 
 
 class StatementBody(QueryBody, kw_only=True, frozen=True):

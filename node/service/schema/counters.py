@@ -109,6 +109,21 @@ class Counters:
             held.first = taken.stop
             return taken
 
+    async def skip_to(self, transaction: Transaction, table: str, column: str, number: int) -> None:
+        """Make `number` the next value of a serial column, unless the counter is already there or beyond."""
+        if transaction.is_new(table):
+            place, first, _ = _unstored(transaction, table, column)
+            transaction.numbers[place] = max(first, number)
+            return
+        view = transaction.view
+        key, identity = _counter(view, table, column)
+        held = self._range(view, key)
+        async with held.lock:
+            stored, first = await self._read(view, key, held, identity)
+            if number > first:
+                await self._write(view, key, held, stored, number)
+                held.first = number
+
     async def restart(self, transaction: Transaction, table: str, column: str, number: int) -> None:
         """Set the next value of a serial column. Raises Problem if a stored counter would go back."""
         if transaction.is_new(table):

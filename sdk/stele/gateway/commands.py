@@ -231,6 +231,8 @@ def _show(words: Words) -> Command:
 
 def _discard(words: Words) -> Command:
     what = words.expect("all", "plans", "sequences", "temporary", "temp")
+    if what == "sequences":
+        return _doing("DISCARD SEQUENCES", lambda session: session.statements.numbers.clear())
     if what != "all":
         return _doing(f"DISCARD {what.upper().removesuffix('ORARY')}")
 
@@ -238,6 +240,7 @@ def _discard(words: Words) -> Command:
         if session.transactions.in_block or session.transactions.has_begun:
             raise Refusal(IN_TRANSACTION, "DISCARD ALL cannot run inside a transaction block")
         session.settings.reset_all()
+        session.statements.numbers.clear()
         session.registry.close_statements()
         await session.registry.close_portals()
         await session.transactions.end(commit=True)

@@ -249,6 +249,10 @@ class Executor:
     async def _write(self, portal: Portal, *, is_alone: bool) -> Part:
         statement = self._statement(portal.statement, portal.parameters)
         command, in_parts = portal.statement.verb, self._settings.commits_in_parts
+        if self._settings[COSIGNED] == "on" and _is_selection(portal.statement):
+            raise Refusal(
+                NOT_SUPPORTED, f"nextval and setval cannot be cosigned: turn {COSIGNED} off for them"
+            )
         if self._settings[COSIGNED] == "on" and _returns_stored_rows(portal.statement):
             raise Refusal(NOT_SUPPORTED, "RETURNING cannot be cosigned: commit, and then SELECT the rows")
         await self.begin_write(command, is_whole=is_alone)
@@ -338,6 +342,10 @@ def _locks_rows(prepared: Prepared) -> bool:
     return bool(re.search(r"\b(?:update|share)\b", prepared.text, re.IGNORECASE)) and locks_table(
         _syntax(prepared)
     )
+
+
+def _is_selection(prepared: Prepared) -> bool:
+    return prepared.kind is not Kind.DEFINITION and isinstance(_syntax(prepared), Query)
 
 
 def _returns_stored_rows(prepared: Prepared) -> bool:

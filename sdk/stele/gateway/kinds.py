@@ -19,7 +19,7 @@ class Kind(Enum):
     TRUNCATE = auto()
     DEFINITION = auto()
     WRITE = auto()
-    """INSERT, UPDATE or DELETE, also after WITH."""
+    """INSERT, UPDATE or DELETE, also after WITH; or a query that calls nextval or setval."""
     QUERY = auto()
     """Any other statement. A node refuses it if it is not a query."""
 

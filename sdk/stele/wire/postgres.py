@@ -51,10 +51,21 @@ class Description(Response, frozen=True):
     columns: tuple[Column, ...]
 
 
+class LastNumbers(Response, frozen=True):
+    """The latest numbers that a session has taken from counters, for currval and lastval.
+
+    `current` maps `table.column` to a number. `last` is the key of the latest one.
+    """
+
+    current: dict[str, str]
+    last: str
+
+
 class TextRows(Response, frozen=True):
     """The rows of a statement in PostgreSQL's dialect, with values in PostgreSQL's text format.
 
-    `tag` is PostgreSQL's command tag. The other members are as in QueryRows.
+    `tag` is PostgreSQL's command tag. `numbers` has the numbers that the statement has taken from counters;
+    it is empty if they are unknown. The other members are as in QueryRows.
     """
 
     columns: tuple[Column, ...]
@@ -63,6 +74,7 @@ class TextRows(Response, frozen=True):
     read_seq: ReadSeq
     warnings: Omitted[tuple[str, ...]] = ()
     erased: Omitted[Count | None] = None
+    numbers: Omitted[LastNumbers | None] = None
 
 
 def dialect_members(parameter_types: Sequence[str | None], time_zone: str) -> dict[str, Any]:

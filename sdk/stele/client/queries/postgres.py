@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
 
 import aiohttp
@@ -34,6 +34,7 @@ from stele.client.journal.export import lines_together, open_stream
 from stele.client.limits import ABORT_TIMEOUT_S, QUERY_TIMEOUT_S
 from stele.client.proofs.reads import ProvedReads
 from stele.client.queries.cosigned import CosignedQuery
+from stele.client.queries.session_numbers import SessionNumbers
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.transport import retry
 from stele.client.transport.http import LEDGER_ID, Request
@@ -132,12 +133,17 @@ class PostgresStatements:
     _reads: ProvedReads
     now_us: int | None = None
     """If set, the now() of writes and of new transactions."""
+    numbers: SessionNumbers = field(default_factory=SessionNumbers)
 
     def dated(self, request: Request) -> Request:
         """Add the header that fixes the value of now() to a request, if `now_us` is set."""
         if self.now_us is None:
             return request
         return replace(request, headers={**(request.headers or {}), NOW_HEADER: str(self.now_us)})
+
+    def members_of(self, statement: Statement) -> dict[str, Any]:
+        """The members of a request that runs a statement in this session."""
+        return statement.members() | self.numbers.members_for(statement.text)
 
     async def check_token(self) -> None:
         """Raise Unauthenticated if the token has expired or was revoked."""
@@ -166,7 +172,7 @@ class PostgresStatements:
         or cancelling its task, cancels the query. A write is committed at most once, also across changes of
         the leader; cancelling it leaves its outcome unknown. `timeout_s` is as for Ledger.query.
         """
-        path, body = f"{self._session.path}/query", encode_json(statement.members())
+        path, body = f"{self._session.path}/query", encode_json(self.members_of(statement))
         if statement.writes:
             yield await self._write(statement, path, body, timeout_s)
             return
@@ -203,6 +209,7 @@ class PostgresStatements:
         with _doubting():
             found = await self._session.fetch(self.dated(request), TextRows)
         self._session.note_written(found.read_seq)
+        self.numbers.note(found.numbers)
         return _whole(found)
 
     async def cosigned(
@@ -270,7 +277,7 @@ class PostgresTransaction:
             if whole is not None:
                 yield whole
                 return
-            path, body = f"{self._open.path}/query", encode_json(statement.members())
+            path, body = f"{self._open.path}/query", encode_json(self._statements.members_of(statement))
             async with aclosing(_streamed(self._session, path, body, repeat=False)) as parts:
                 async for part in parts:
                     yield part
@@ -334,15 +341,17 @@ class PostgresTransaction:
 
         A streamed request could neither begin the transaction nor queue for contended documents.
         """
-        members = statement.members()
+        members = self._statements.members_of(statement)
         if savepoint is not None:
             members["savepoint"] = savepoint
         try:
-            return _whole(await self._open.run_statement(members, TextRows))
+            found = await self._open.run_statement(members, TextRows)
         except Invalid as error:
             if error.problem is None or (error.slug, error.problem.rule) != ("query-too-large", PAGE_RULE):
                 raise
             return None
+        self._statements.numbers.note(found.numbers)
+        return _whole(found)
 
     async def commit(self) -> None:
         """Commit all writes in one block. Only OutcomeUnknown leaves open whether that has happened."""

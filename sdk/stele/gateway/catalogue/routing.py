@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.query.postgres.system_relations import is_lacking
-from stele.query.postgres.tokens import spans
+from stele.query.postgres.tokens import CHANGING_COUNTERS, READING_COUNTERS, calls, spans
 from stele.query.values.names import fold
 
 _OWN_VIEWS = frozenset({"user_tables"})
@@ -105,7 +105,10 @@ def is_catalogue_query(statement: str, known_elsewhere: Container[str] = ()) -> 
         raise CatalogueError(
             NOT_SUPPORTED, "a query cannot read both the system catalogue and tables; send two queries"
         )
-    return bool(system) or (not named and _calls_catalogue(tokens, known_elsewhere))
+    if system or named:
+        return bool(system)
+    is_of_counter = calls(statement, (*CHANGING_COUNTERS, *READING_COUNTERS))
+    return not is_of_counter and _calls_catalogue(tokens, known_elsewhere)
 
 
 def _is_system(name: tuple[str, ...]) -> bool:

@@ -21,7 +21,7 @@ def called(routine: Routine, arguments: Sequence[Evaluate]) -> Evaluate:
         return (None if (value := each(row)) is MISSING else value for each in arguments)
 
     if routine.passing == "context":
-        return lambda row: compute(row[0].context)
+        return lambda row: compute(row[0].context, *values(row))
     if routine.passing == "lazy":
         return lambda row: compute(values(row))
     if routine.passing == "all":

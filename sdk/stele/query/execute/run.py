@@ -9,6 +9,7 @@ from time import time_ns
 from typing import Any, Final
 
 from stele.format import index_keys
+from stele.query.execute.counter_use import CounterUse
 from stele.query.syntax.tree import Name
 from stele.query.values.model import Bag, Value
 from stele.query.values.projection import Projection
@@ -142,10 +143,12 @@ class RunContext:
         "_began_ns",
         "_now",
         "as_stored",
+        "counted",
         "defaults",
         "ledger",
         "numbers",
         "rows",
+        "skip_numbers",
         "transaction",
         "user",
         "warnings",
@@ -167,6 +170,9 @@ class RunContext:
         """Evaluates the defaults of declared fields. None where a second run must give the same document."""
         self.numbers: Callable[[str, str, int], Sequence[int]] = lambda table, column, count: ()
         """Allocates `count` numbers from a column's counter; fewer if the counter is exhausted."""
+        self.skip_numbers: Callable[[str, str, int], object] = lambda table, column, number: None
+        """Moves a column's counter forward, so that it gives out no number below `number`."""
+        self.counted = CounterUse()
 
     @property
     def now(self) -> Timestamp:

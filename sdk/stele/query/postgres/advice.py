@@ -12,10 +12,6 @@ SEQUENCES = (
     "use a serial or identity column (Django: BigAutoField; GORM: the tag autoIncrement; "
     "Drizzle: generatedAlwaysAsIdentity(); JPA: GenerationType.IDENTITY)"
 )
-SEQUENCE_RESETS = (
-    "move the counter past the table's highest number with ALTER TABLE … ALTER COLUMN … RESTART WITH "
-    "(Django: do so for each table after loaddata, and after the first migrate of django.contrib.sites)"
-)
 ADVISORY_LOCKS = (
     "Stele has no advisory locks, so lock by inserting a row with a primary key "
     "(golang-migrate: the URL pgx4://…?x-lock-strategy=table&stele.commit_in_parts=on; "

@@ -304,6 +304,9 @@ class ExpressionAnalyzer:
             raise Invalid("42809", f"window function {node.name} requires an OVER clause", node.at)
         if node.has_star or node.distinct or node.order or node.filter:
             raise Invalid("42809", f"{node.name} is not an aggregate function", node.at)
+        return self._plain_call(node, scope)
+
+    def _plain_call(self, node: syntax.Call, scope: Scope) -> Typed:
         return functions.call(node.name, self.arguments(node, scope), node.at)
 
     def _aggregate(self, node: syntax.Call, scope: Scope) -> Typed:

@@ -29,7 +29,7 @@ from stele.query.postgres import (
     times,
     zones,
 )
-from stele.query.postgres.advice import ADVISORY_LOCKS, SEQUENCE_RESETS, SEQUENCES
+from stele.query.postgres.advice import ADVISORY_LOCKS, SEQUENCES
 from stele.query.postgres.casts import (
     TIMES,
     Convert,
@@ -53,6 +53,7 @@ from stele.query.postgres.sqlstates import (
     Failed,
     Invalid,
 )
+from stele.query.postgres.tokens import CHANGING_COUNTERS, READING_COUNTERS
 from stele.query.postgres.types import (
     DATE,
     FLOATS,
@@ -397,16 +398,8 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
         return GENERIC[name][2](name, arguments, at)
     if name.startswith(("pg_advisory_", "pg_try_advisory_")):
         raise Invalid("42883", f"function {name} is not supported: {ADVISORY_LOCKS}", at)
-    if name == "nextval":
-        advice = f"{SEQUENCES}, and read a new row's number with RETURNING"
-        raise Invalid(NOT_SUPPORTED, f"{name} is not supported: {advice}", at)
-    if name == "pg_get_serial_sequence":
-        raise Invalid("42883", f"function {name} is not supported: {SEQUENCE_RESETS}", at)
-    if name in ("currval", "lastval", "setval"):
-        advice = (
-            "read a new row's number with RETURNING, and move a counter with ALTER SEQUENCE … RESTART WITH"
-        )
-        raise Invalid(NOT_SUPPORTED, f"{name} is not supported: {advice}", at)
+    if name in (*CHANGING_COUNTERS, *READING_COUNTERS):
+        raise Invalid(NOT_SUPPORTED, f"{name} is not supported in this place: {SEQUENCES}", at)
     if name == "octet_length":
         arguments = [*map(padded, arguments)]
     if name == "trunc" and [each.type for each in arguments] == [UNKNOWN]:  # It also takes MAC addresses.

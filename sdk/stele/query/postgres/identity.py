@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
+from stele.query.execute.counter_use import ANY_COUNTER, CounterUse, counter_key
 from stele.query.execute.run import RunContext
-from stele.query.postgres.sqlstates import Failed
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed
 from stele.query.values.model import Value
 from stele.rules.declaration import Declaration, Field
 from stele.rules.field_notes import Identity
@@ -47,7 +48,23 @@ def next_numbers(table: str, column: str, count: int, context: RunContext) -> Se
     if len(found) < count:
         message = f'nextval: reached maximum value of sequence "{sequence_name(table, column)}"'
         raise Failed("2200H", f"{message}; {WIDENING}")
+    use = context.counted
+    use.last = counter_key(table, column)
+    use.current[use.last] = str(found[-1])
     return found
+
+
+def check_asked_apart(use: CounterUse) -> None:
+    """Raise Failed if currval or lastval would depend on the numbers of the statement's own new rows.
+
+    `numbered` fills in those numbers after the other values of many rows are evaluated.
+    """
+    if use.asked & use.of_defaults:
+        raise Failed(
+            NOT_SUPPORTED,
+            "currval and lastval cannot be used in an INSERT that takes a default from their sequence: use "
+            "RETURNING, or currval of another table's sequence, or give the column its value with nextval",
+        )
 
 
 def numbered(
@@ -64,6 +81,8 @@ def numbered(
             for place in row.pop().split():
                 lacking.setdefault(int(place), []).append(row)
         for place, those in lacking.items():
+            context.counted.of_defaults |= {ANY_COUNTER, counter_key(table, columns[place])}
+            check_asked_apart(context.counted)
             numbers = next_numbers(table, columns[place], len(those), context)
             for row, number in zip(those, numbers, strict=True):
                 row[place] = number

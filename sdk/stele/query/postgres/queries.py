@@ -10,7 +10,7 @@ from stele.query.bind.scope import Scope as EngineScope
 from stele.query.bind.scope import bound
 from stele.query.errors import QueryInvalid
 from stele.query.execute.sorting import ROWS_MAX
-from stele.query.postgres import casts, mirrors, syntax
+from stele.query.postgres import casts, counter_functions, mirrors, syntax
 from stele.query.postgres.expressions import shared, sort_by, with_base
 from stele.query.postgres.grouping import group_keys
 from stele.query.postgres.scopes import (
@@ -59,6 +59,12 @@ class QueryAnalyzer(SourceAnalyzer):
                     raise unsupported("an expression in ORDER BY of UNION, INTERSECT or EXCEPT", each.at)
             source, own = self.derived(found, syntax.Alias("row"))
         return self._select(node, syntax.Select(_STAR, at=node.at), source, scope.nested(own))
+
+    def _plain_call(self, node: syntax.Call, scope: Scope) -> Typed:
+        if node.name not in counter_functions.FUNCTIONS:
+            return super()._plain_call(node, scope)
+        arguments = self.each([*map(counter_functions.as_text, node.arguments)], scope)
+        return counter_functions.call(self.schemas, node.name, arguments, node.at)
 
     # SELECT.
 

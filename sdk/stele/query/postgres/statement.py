@@ -21,10 +21,12 @@ from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
 from stele.query.postgres import syntax, text_forms, zones
 from stele.query.postgres.compiler import TypedCompiler
+from stele.query.postgres.counter_functions import check_changes
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.scopes import Column, Scope, column_key
 from stele.query.postgres.sqlstates import Failed
+from stele.query.postgres.tokens import CHANGING_COUNTERS, calls
 from stele.query.postgres.types import UNKNOWN
 from stele.query.postgres.write_parser import Insert, Update, WriteParser
 from stele.query.postgres.writes import write
@@ -117,6 +119,8 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
         return _described(made, (), analyzer, _planner(analyzer, {}))
     is_explained = parser.next_is("EXPLAIN")
     query = _statement(parser)
+    if calls(text, CHANGING_COUNTERS):
+        check_changes(query, [*nodes_of(query)])
     if not isinstance(query, syntax.Query):
         node, columns = write(analyzer, query)
         planner = _planner(analyzer, indexes)

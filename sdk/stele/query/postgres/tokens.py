@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 
 from stele.query.postgres.sqlstates import Invalid, Unparsable
 from stele.query.syntax.tokens import DEFINING, TEXT_SIZE_MAX, Token, behind_with
@@ -24,6 +25,9 @@ FUNCTION_WORDS = words(
     "LEFT LIKE NATURAL NOTNULL OUTER OVERLAPS RIGHT SIMILAR TABLESAMPLE VERBOSE"
 )
 """Reserved words that are still allowed as function names."""
+
+CHANGING_COUNTERS = ("nextval", "setval")
+READING_COUNTERS = ("currval", "lastval")
 
 UNREADABLE = "syntax error: this token is invalid or does not end"
 
@@ -172,10 +176,24 @@ def _unescaped(value: str, at: int) -> str:
 
 
 def may_change(text: str) -> bool:
-    """Whether a statement changes rows, tables or indexes."""
+    """Whether a statement changes rows, tables, indexes or counters."""
     found = (text[at:end].upper() for kind, _, at, end in spans(text) if kind != "space")
     word = next(found, "")
+    if word not in ("", "EXPLAIN", "INSERT", "UPDATE") and calls(text, CHANGING_COUNTERS):
+        return True
     return (behind_with(found) if word == "WITH" else word) in (*DEFINING, "INSERT", "UPDATE", "DELETE")
+
+
+def calls(text: str, functions: Iterable[str]) -> bool:
+    """Whether a statement calls one of the functions, whose names are in lower case."""
+    lower = text.lower()
+    if not (named := [each for each in functions if each in lower]):
+        return False
+    tokens = ((kind, value) for kind, value, _, _ in spans(text) if kind != "space")
+    return any(
+        kind in ("name", "quoted") and after == ("mark", "(") and fold(name) in named
+        for (kind, name), after in pairwise(tokens)
+    )
 
 
 def without_literals(text: str) -> str:

@@ -18,9 +18,9 @@ class Routine:
     """A function or aggregate, with its computation. Equal names mean equal computations.
 
     `passing` is "known" if any null argument makes the result null, "all" if `compute` also gets nulls,
-    "lazy" if it gets one iterator that evaluates the arguments, and "context" if it gets the run's context.
-    An aggregate gets a list of non-null values. Its `fold` reduces the values collected so far to a shorter
-    list that gives the same final result.
+    "lazy" if it gets one iterator that evaluates the arguments, and "context" if it gets the run's context
+    before them. An aggregate gets a list of non-null values. Its `fold` reduces the values collected so far
+    to a shorter list that gives the same final result.
     """
 
     name: str

@@ -1,0 +1,198 @@
+"""nextval, setval, currval, lastval and pg_get_serial_sequence, on the counters of identity columns.
+
+An argument can be a parameter or a column, so a name is resolved when the function runs.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import NamedTuple
+
+from stele.query.execute.counter_use import ANY_COUNTER, counter_key
+from stele.query.execute.run import RunContext
+from stele.query.postgres import syntax
+from stele.query.postgres.advice import SEQUENCES
+from stele.query.postgres.casts import coerce
+from stele.query.postgres.identity import check_asked_apart, next_numbers, sequence_name
+from stele.query.postgres.names import is_qualified_name, name_parts
+from stele.query.postgres.quoting import quote_ident
+from stele.query.postgres.signatures import chosen, signature
+from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid
+from stele.query.postgres.tokens import CHANGING_COUNTERS
+from stele.query.postgres.types import Typed
+from stele.query.postgres.write_parser import Insert, Update
+from stele.query.syntax.schema import Table
+from stele.query.syntax.tree import Call, Literal_
+from stele.query.values.model import Value
+from stele.query.values.routines import Routine
+from stele.rules.field_notes import Identity
+
+_Tables = Mapping[str, Table]
+
+
+class _Counter(NamedTuple):
+    name: str
+    table: Table
+    column: str
+    identity: Identity
+
+    @property
+    def key(self) -> str:
+        return counter_key(self.table.name, self.column)
+
+
+def _relation(text: str) -> str:
+    """The name of a relation that is given as a text, such as `public."Orders"`."""
+    if not is_qualified_name(text):
+        raise Failed("42602", "invalid name syntax")
+    *schema, name = name_parts(text)
+    if schema not in ([], ["public"]):
+        raise Failed("3F000", f'schema "{".".join(schema)}" does not exist')
+    return name
+
+
+def _counters(table: Table) -> Iterator[_Counter]:
+    for each in table.declaration.fields if table.declaration else ():
+        if (identity := each.notes.identity) is not None:
+            yield _Counter(sequence_name(table.name, each.name), table, each.name, identity)
+
+
+def _counter(tables: _Tables, text: str, *, changes: bool) -> _Counter:
+    name = _relation(text)
+    candidates = [each for each in tables.values() if name.startswith(each.name)]
+    match [each for table in candidates for each in _counters(table) if each.name == name]:
+        case [found] if found.table.may_write or not changes:
+            return found
+        case [_]:
+            raise Failed("42501", f"permission denied for sequence {name}")
+        case [] if name in tables:
+            raise Failed("42809", f'"{name}" is not a sequence')
+        case []:
+            raise Failed("42P01", f'relation "{name}" does not exist: {SEQUENCES}')
+    raise Failed("42P09", f'several columns have the sequence "{name}": use ALTER COLUMN with RESTART')
+
+
+def _next(tables: _Tables, context: RunContext, name: str) -> int:
+    counter = _counter(tables, name, changes=True)
+    return next_numbers(counter.table.name, counter.column, 1, context)[0]
+
+
+def _set(tables: _Tables, context: RunContext, name: str, number: int, is_called: bool = True) -> int:
+    counter = _counter(tables, name, changes=True)
+    _, _, step, least, most = counter.identity
+    if not least <= number <= most:
+        bounds = f'sequence "{counter.name}" ({least}..{most})'
+        raise Failed("22003", f"setval: value {number} is out of bounds for {bounds}")
+    context.skip_numbers(counter.table.name, counter.column, number + step * is_called)
+    if is_called:
+        context.counted.current[counter.key] = str(number)
+    return number
+
+
+def _current(tables: _Tables, context: RunContext, name: str) -> int:
+    counter = _counter(tables, name, changes=False)
+    return _asked(context, counter.key, counter.key, f'currval of sequence "{counter.name}"')
+
+
+def _last(tables: _Tables, context: RunContext) -> int:
+    return _asked(context, ANY_COUNTER, context.counted.last, "lastval")
+
+
+def _asked(context: RunContext, asked: str, key: str, what: str) -> int:
+    use = context.counted
+    use.asked.add(asked)
+    check_asked_apart(use)
+    if (number := use.current.get(key) or use.earlier.get(key)) is None:
+        raise Failed("55000", f"{what} is not yet defined in this session")
+    return int(number)
+
+
+def _serial_sequence(tables: _Tables, context: RunContext, text: str, column: str) -> str | None:
+    if (table := tables.get(name := _relation(text))) is None:
+        raise Failed("42P01", f'relation "{name}" does not exist')
+    if table.declaration is None or all(each.name != column for each in table.declaration.fields):
+        raise Failed("42703", f'column "{column}" of relation "{name}" does not exist')
+    names = (each.name for each in _counters(table) if each.column == column)
+    return next((f"public.{quote_ident(each)}" for each in names), None)
+
+
+FUNCTIONS = {
+    "nextval": (_next, "text -> int8"),
+    "setval": (_set, "text int8 -> int8", "text int8 bool -> int8"),
+    "currval": (_current, "text -> int8"),
+    "lastval": (_last, "-> int8"),
+    "pg_get_serial_sequence": (_serial_sequence, "text text -> text"),
+}
+"""The computation and the signatures of each function."""
+
+
+def as_text(argument: syntax.Node) -> syntax.Node:
+    """Replace a cast to regclass, which the dialect lacks, by a cast to text."""
+    if isinstance(argument, syntax.Cast) and argument.type == syntax.TypeName("regclass"):
+        return syntax.Cast(as_text(argument.operand), syntax.TypeName("text"), at=argument.at)
+    return argument
+
+
+def call(tables: _Tables, name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    """Resolve a call of one of FUNCTIONS. Raises Invalid."""
+    compute, *texts = FUNCTIONS[name]
+    found = chosen(name, [signature(each, None) for each in texts], arguments, at)
+    nodes = tuple([each.node for each in map(coerce, arguments, found.parameters)])
+    if name.endswith("val") and nodes and isinstance(nodes[0], Literal_) and nodes[0].value is not None:
+        try:  # As in PostgreSQL, a wrong name is an error even if no row calls the function.
+            _counter(tables, nodes[0].value, changes=name in CHANGING_COUNTERS)
+        except Failed as error:
+            raise Invalid(error.sqlstate, str(error), at) from None
+    routine = Routine(name, partial(_unless_null, partial(compute, tables)), "context")
+    return Typed(Call.of(routine, nodes, at=at), found.result)
+
+
+def _unless_null(compute: partial[Value], context: RunContext, *values: Value) -> Value:
+    return None if any(each is None for each in values) else compute(context, *values)
+
+
+def check_changes(statement: syntax.Query | Insert | Update, nodes: Sequence[object]) -> None:
+    """Refuse nextval and setval wherever they might not run exactly once for each row, or read the past.
+
+    `nodes` are all parts of the statement. Raises Invalid.
+    """
+    calls = [each for each in nodes if isinstance(each, syntax.Call) and each.name in CHANGING_COUNTERS]
+    if calls and any(isinstance(each, syntax.PastTable) for each in nodes):
+        raise Invalid("25006", f"cannot execute {calls[0].name}() in a query of the past", calls[0].at)
+    allowed = {id(each) for value in _values_of_rows(statement) for each in _operands(value)}
+    for each in calls:
+        if id(each) not in allowed:
+            advice = "call it in VALUES, in SET, or in the outermost select list without DISTINCT or ORDER BY"
+            raise Invalid(NOT_SUPPORTED, f"{each.name} is not supported in this place: {advice}", each.at)
+
+
+def _values_of_rows(node: object) -> Sequence[syntax.Node | None]:
+    match node:
+        case Insert(rows=syntax.Query() as query):
+            return _values_of_rows(query)
+        case Insert(rows=tuple() as rows) | syntax.Query(syntax.Values(rows), order=(), offset=None):
+            return [each for row in rows for each in row]
+        case Update(sources=()):
+            return [each for _, each in node.assignments]
+        case syntax.Query(
+            syntax.Select(targets, group=None, distinct=False, distinct_on=()), order=(), offset=None
+        ):
+            return [each.expression for each in targets]
+    return ()
+
+
+def _operands(node: syntax.Node | None) -> Iterator[syntax.Node | None]:
+    """An expression, and those of its parts that are evaluated at most once with it."""
+    yield node
+    match node:
+        case syntax.Cast(operand):
+            parts: Sequence[syntax.Node] = (operand,)
+        case syntax.Operator(_, operands) | syntax.Call(_, operands, over=None):
+            parts = operands
+        case syntax.Case(None, branches, otherwise):
+            parts = (*[each for _, each in branches], otherwise)
+        case _:
+            parts = ()
+    for each in parts:
+        yield from _operands(each)
