@@ -68,6 +68,7 @@ LEDGER_GROUPS = ("general", "access", "ledger")
 INNER_ROUTES = (
     "POST /v1/ledgers/{ledger}/query/signatures",
     "GET /v1/ledgers/{ledger}/erasures/{seq}/replica",
+    "POST /v1/ledgers/{ledger}/locks",
     "PUT /v1/ledgers/{ledger}/move",
     "POST /v1/ledgers/{ledger}/import/qldb",
     "POST /v1/cluster/keys",

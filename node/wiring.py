@@ -49,6 +49,7 @@ from node.config import ZONE_DEFAULT, Config
 from node.console.own_api import OwnApi
 from node.console.pages import problem_page_for
 from node.console.routes import ROUTES as CONSOLE_ROUTES
+from node.ledger.advisory_locks import AdvisoryLocks
 from node.ledger.applied import AnnouncingMachine, News
 from node.ledger.committer import Committer
 from node.ledger.converting import Converting
@@ -226,6 +227,8 @@ class Services:
         )
         self.indexing = Indexing(store, replica, committer, committer.pacing)
         self.sessions = Sessions(replica)
+        self.advisory_locks = AdvisoryLocks(store, self.reads, self.background)
+        replica.on_leadership(self.advisory_locks.on_leadership)
 
     def _wire_trust(self, config: Config, store: Store, replica: Replica) -> None:
         committer, stamps = self.committer, self.stamps

@@ -141,7 +141,7 @@ def test_a_call_that_might_give_another_answer_is_refused_and_the_advice_works(c
     assert connection.execute(advised).fetchall() == [(2, 2)]
 
 
-def test_only_a_writer_of_the_table_moves_its_counter(start_for_module):
+def test_only_a_writer_of_the_table_moves_its_counter_and_only_a_writer_locks(start_for_module):
     cluster = start_for_module(access_control=True)
     with (
         BlockingClient(cluster.endpoints, token=cluster.token) as admin,
@@ -158,4 +158,5 @@ def test_only_a_writer_of_the_table_moves_its_counter(start_for_module):
                 assert outcome(clerk, "SELECT nextval('t_id_seq')") == "42501"
                 assert outcome(clerk, DJANGO) == "42501"
                 assert outcome(clerk, """SELECT nextval('"Big_Id_seq"')""") == "42P01"
+                assert outcome(clerk, "SELECT pg_try_advisory_lock(1)") == "42501"
             assert owner.execute(NEW_ROW).fetchall() == [(1,)]

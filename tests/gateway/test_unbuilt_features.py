@@ -149,8 +149,6 @@ def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):
         for statement, sqlstate, remedy in (
             ("CREATE SEQUENCE s", "0A000", "GenerationType.IDENTITY"),
             ("SELECT nextval('s')", "42P01", "GenerationType.IDENTITY"),
-            ("SELECT pg_catalog.pg_advisory_lock(1)", "42883", "x-lock-strategy"),
-            ("SELECT pg_try_advisory_xact_lock(1, 2)", "42883", "FlywayOnStele"),
         ):
             with pytest.raises(psycopg.Error) as raised:
                 connection.execute(statement)

@@ -241,6 +241,7 @@ def _discard(words: Words) -> Command:
             raise Refusal(IN_TRANSACTION, "DISCARD ALL cannot run inside a transaction block")
         session.settings.reset_all()
         session.statements.numbers.clear()
+        await session.locks.release_all()
         session.registry.close_statements()
         await session.registry.close_portals()
         await session.transactions.end(commit=True)

@@ -1,10 +1,11 @@
 """Answers a SELECT that only calls session functions, such as `SELECT version()`, or `stele_receipt`.
 
-Drivers send such queries when they connect. The gateway answers them itself.
+Drivers send such queries when they connect, and migration tools to take advisory locks.
 """
 
 from __future__ import annotations
 
+import asyncio
 import re
 from typing import NamedTuple
 
@@ -21,13 +22,27 @@ from stele.query.postgres import text_forms
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.sqlstates import Failed
 from stele.query.postgres.types import Type
+from stele.wire.locks import Lock
 
 _VOID_OID = 2278
 _FIRST_CALL_LENGTH_MAX = 4_096
 _KEYWORDS = ("current_catalog", "current_role", "current_schema", "current_user", "session_user", "user")
+_OF_LOCKS = {
+    f"pg_{verb}{mode}": "void" if verb.startswith("advisory") and "unlock" not in verb else "bool"
+    for verb in (
+        "advisory_lock",
+        "advisory_xact_lock",
+        "try_advisory_lock",
+        "try_advisory_xact_lock",
+        "advisory_unlock",
+    )
+    for mode in ("", "_shared")
+}
+"""The functions that take a lock's key, which is one int8 or two int4, and their result types."""
 _FUNCTIONS: dict[str, tuple[str, tuple[str, ...], int]] = {
     # name: result type, argument types, number of required arguments
     **dict.fromkeys((*_KEYWORDS, "current_database"), ("name", (), 0)),
+    **{name: (result, ("int4", "int4"), 1) for name, result in _OF_LOCKS.items()},
     "current_setting": ("text", ("text", "bool"), 1),
     "pg_advisory_unlock_all": ("void", (), 0),
     "pg_backend_pid": ("int4", (), 0),
@@ -35,7 +50,7 @@ _FUNCTIONS: dict[str, tuple[str, tuple[str, ...], int]] = {
     "stele_receipt": ("text", ("text", "text", "int8"), 2),
     "version": ("text", (), 0),
 }
-_RECEIPT_CASTS = {
+_CASTS = {
     **dict.fromkeys(("text", "varchar"), "text"),
     **dict.fromkeys(("int2", "smallint"), "int2"),
     **dict.fromkeys(("int4", "int", "integer"), "int4"),
@@ -80,7 +95,7 @@ def selection_of(statement: str) -> Command | None:
     types = {
         argument.value: OIDS[argument.casts[0] if argument.casts else type_name]
         for each in calls
-        for argument, type_name in zip(each.arguments, _FUNCTIONS[each.function][1], strict=False)
+        for argument, type_name in zip(each.arguments, _types_of(each), strict=False)
         if isinstance(argument.value, int)
     }
     if sorted(types) != [*range(len(types))]:
@@ -97,12 +112,17 @@ def selection_of(statement: str) -> Command | None:
     return Command(run, columns, tuple([oid for _, oid in sorted(types.items())]))
 
 
+def _types_of(call: _Call) -> tuple[str, ...]:
+    is_one_key = call.function in _OF_LOCKS and len(call.arguments) == 1
+    return ("int8",) if is_one_key else _FUNCTIONS[call.function][1]
+
+
 def _call(words: Words) -> _Call:
     words.accept("pg_catalog .")
     function = words.expect(*_FUNCTIONS)
     result, types, required = _FUNCTIONS[function]
     arguments: list[_Argument] = []
-    read = _receipt_argument if function == "stele_receipt" else _argument
+    read = _cast_argument if function == "stele_receipt" or function in _OF_LOCKS else _argument
     if function not in _KEYWORDS or (function == "current_schema" and words.next.value == "("):
         words.expect("(")
         while len(arguments) < required or (len(arguments) < len(types) and words.next.value == ","):
@@ -127,18 +147,18 @@ def _argument(words: Words, type_name: str) -> _Argument:
     return _Argument(argument)
 
 
-def _receipt_argument(words: Words, type_name: str) -> _Argument:
+def _cast_argument(words: Words, type_name: str) -> _Argument:
     """Parse an argument as drivers write it, such as `-7`, `'…'::uuid` or JDBC's `('7'::int8)`."""
     if opening := words.accept("(", "cast ("):
-        value, casts = _receipt_argument(words, type_name)
+        value, casts = _cast_argument(words, type_name)
         if opening != "(":
             words.expect("as")
-            casts += (_RECEIPT_CASTS[words.expect(*_RECEIPT_CASTS)],)
+            casts += (_CASTS[words.expect(*_CASTS)],)
         words.expect(")")
     else:
         value, casts = ("-" + words.take("number"), ()) if words.accept("-") else _argument(words, type_name)
     while words.accept("::"):
-        casts += (_RECEIPT_CASTS[words.expect(*_RECEIPT_CASTS)],)
+        casts += (_CASTS[words.expect(*_CASTS)],)
     return _Argument(value, casts)
 
 
@@ -174,11 +194,33 @@ async def _result(session: Session, function: str, arguments: list[str | None]) 
             return await session.receipt(table, key, int(version))
         case "current_schema", _:
             return current_schema(session.settings["search_path"])
+        case _ if function in _OF_LOCKS:
+            return await _locked(session, function, arguments)
         case "pg_advisory_unlock_all", _:
+            await session.locks.release_all()
             return ""
         case "pg_backend_pid", _:
             return str(session.process_id)
     return SESSION_FUNCTIONS[function](RunContext(user=session.user, ledger=session.database))
+
+
+async def _locked(session: Session, function: str, keys: list[str | None]) -> str:
+    """Take or release an advisory lock."""
+    casts = ("int8",) if len(keys) == 1 else ("int4",)
+    key = ",".join([str(_text_of(_Argument(each, casts), ())) for each in keys])
+    lock = Lock(key, function.endswith("_shared"))
+    if "unlock" in function:
+        if not (is_done := await session.locks.release(lock)):
+            mode = "ShareLock" if lock.shared else "ExclusiveLock"
+            session.notify("WARNING", "01000", f"you don't own a lock of type {mode}")
+        return "t" if is_done else "f"
+    waits, is_of_transaction = "_try_" not in function, "_xact_" in function
+    try:
+        async with asyncio.timeout(session.settings.duration_s("lock_timeout") if waits else None):
+            is_done = await session.locks.acquire(lock, waits=waits, is_of_transaction=is_of_transaction)
+    except TimeoutError:
+        raise Refusal("55P03", "canceling statement due to lock timeout") from None
+    return "" if waits else "t" if is_done else "f"
 
 
 def _is_true(text: str) -> bool:

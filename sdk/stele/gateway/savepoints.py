@@ -43,6 +43,7 @@ class Savepoint:
     definition: Statement | None
     settings: Values
     portals_made: int
+    locks_count: int
     mark: Mark | None = None
 
     @property
@@ -65,6 +66,11 @@ class Savepoints:
 
     def __bool__(self) -> bool:
         return bool(self._stack)
+
+    @property
+    def locks_count(self) -> int:
+        """How many advisory locks the transaction had at its newest savepoint."""
+        return self._stack[-1].locks_count if self._stack else 0
 
     def add(self, savepoint: Savepoint) -> None:
         if savepoint.name == "cockroach_restart":

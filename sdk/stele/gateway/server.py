@@ -98,7 +98,8 @@ class Gateway:
             stack.callback(self._logging_in.pop, channel, None)
             try:
                 if (session := await self._log_in(channel, stack)) is not None:
-                    await Conversation(channel, session, self._catalogue, self.metrics).run()
+                    async with session.locks.leasing():
+                        await Conversation(channel, session, self._catalogue, self.metrics).run()
             except Disconnected:
                 return
             except EXPECTED as error:

@@ -12,6 +12,7 @@ from urllib.parse import unquote
 from stele.client import Ledger, Unavailable
 from stele.client.schema.effects import entry_of
 from stele.client.tables.key_values import key_of_values
+from stele.gateway.advisory_locks import AdvisoryLocks
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import INVALID_VALUE, NOT_SUPPORTED, Refusal
 from stele.gateway.memory import Account
@@ -45,8 +46,9 @@ class Session:
         self._send_notice, self._has_token = send_notice, has_token
         self.database, self.user, self.process_id = ledger.name, settings["session_authorization"], process_id
         self.settings, self.registry, self.cancellation = settings, StatementRegistry(memory), Cancellation()
+        self.locks = AdvisoryLocks(self.statements.lease_locks)
         self.transactions = Transactions(
-            self.statements, settings, self.cancellation, self.registry, self.notify
+            self.statements, settings, self.cancellation, self.registry, self.locks, self.notify
         )
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:

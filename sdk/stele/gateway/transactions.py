@@ -15,6 +15,7 @@ from stele.client.queries.postgres import (
     Statement,
     sqlstate_of,
 )
+from stele.gateway.advisory_locks import AdvisoryLocks
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal, refusal_of
 from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, TRANSACTION_ROWS_MAX, Tally
@@ -43,10 +44,11 @@ class Transactions:
         settings: Settings,
         cancellation: Cancellation,
         registry: StatementRegistry,
+        locks: AdvisoryLocks,
         notify: Callable[[str, str, str], None],
     ) -> None:
         self._statements, self._settings, self._cancellation = statements, settings, cancellation
-        self._registry, self._notify = registry, notify
+        self._registry, self._locks, self._notify = registry, locks, notify
         self._settings_before = settings.values
         self._savepoints = Savepoints()
         self._not_undone = ""
@@ -136,6 +138,7 @@ class Transactions:
         elif definition is not None and commit:
             for warning in (await self.run_alone(definition)).warnings:
                 self._notify("WARNING", "01000", warning)
+        await self._locks.release_of_transaction()  # After a failed commit, `fail` does this.
         if failure is not None:
             raise failure
         self.committed = Tally()  # After a failed commit, `fail` does this, when the error has its text.
@@ -256,6 +259,7 @@ class Transactions:
             await self.end(commit=False)
             return
         self.status = TransactionStatus.ERROR_TRANSACTION
+        await self._locks.release_of_transaction(self._savepoints.locks_count)
         if not self._savepoints and self._open is not None:
             await self._registry.close_portals_of_transaction(keeps_held=False)
             ended, self._open = self._open, None
@@ -264,7 +268,11 @@ class Transactions:
     def save(self, name: str) -> None:
         self.check_in_block("SAVEPOINT")
         portals_made, values = self._registry.portals_made, self._settings.values
-        self._savepoints.add(Savepoint(name, self._written, self.definition, values, portals_made))
+        self._savepoints.add(
+            Savepoint(
+                name, self._written, self.definition, values, portals_made, self._locks.transaction_count
+            )
+        )
 
     @property
     def _written(self) -> int:
@@ -280,6 +288,7 @@ class Transactions:
         self._cancellation.disable()  # Libraries hide the errors of a rollback.
         await self._registry.close_portals_since(savepoint.portals_made)
         await self._undo_writes(savepoint)
+        await self._locks.release_of_transaction(savepoint.locks_count)
         if self._not_undone and not savepoint.is_of_django:
             raise _refusal_of_rollback(self._not_undone)
         self.committed.failure = ""

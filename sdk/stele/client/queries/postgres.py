@@ -42,6 +42,7 @@ from stele.query.postgres.tokens import may_change
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.verify.entry import Moment
 from stele.wire.ledgers import TableInfo, TableList
+from stele.wire.locks import ATTEMPT_S, LockAnswer, LockRequest, LockState
 from stele.wire.postgres import (
     DEFAULT_ZONE,
     NOW_HEADER,
@@ -148,6 +149,12 @@ class PostgresStatements:
     async def check_token(self) -> None:
         """Raise Unauthenticated if the token has expired or was revoked."""
         await self._session.whoami()
+
+    async def lease_locks(self, asked: LockRequest) -> LockState:
+        """Take, renew and release advisory locks."""
+        path, body = f"{self._session.path}/locks", msgspec.json.encode(asked)
+        request = Request("POST", path, body=body, attempt_timeout_s=ATTEMPT_S, only_reads=True)
+        return (await self._session.fetch(request, LockAnswer)).state
 
     async def principal(self) -> str:
         """The value of current_user."""

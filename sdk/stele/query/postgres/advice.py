@@ -12,8 +12,3 @@ SEQUENCES = (
     "use a serial or identity column (Django: BigAutoField; GORM: the tag autoIncrement; "
     "Drizzle: generatedAlwaysAsIdentity(); JPA: GenerationType.IDENTITY)"
 )
-ADVISORY_LOCKS = (
-    "Stele has no advisory locks, so lock by inserting a row with a primary key "
-    "(golang-migrate: the URL pgx4://…?x-lock-strategy=table&stele.commit_in_parts=on; "
-    "Flyway: the class FlywayOnStele from Stele's examples/spring-payments)"
-)

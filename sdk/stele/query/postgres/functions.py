@@ -29,7 +29,7 @@ from stele.query.postgres import (
     times,
     zones,
 )
-from stele.query.postgres.advice import ADVISORY_LOCKS, SEQUENCES
+from stele.query.postgres.advice import SEQUENCES
 from stele.query.postgres.casts import (
     TIMES,
     Convert,
@@ -397,7 +397,8 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
     if name in GENERIC and GENERIC[name][0] <= len(arguments) <= GENERIC[name][1]:
         return GENERIC[name][2](name, arguments, at)
     if name.startswith(("pg_advisory_", "pg_try_advisory_")):
-        raise Invalid("42883", f"function {name} is not supported: {ADVISORY_LOCKS}", at)
+        advice = "send it to the gateway in a SELECT of its own, with constants or parameters as its key"
+        raise Invalid(NOT_SUPPORTED, f"{name} is not supported in this place: {advice}", at)
     if name in (*CHANGING_COUNTERS, *READING_COUNTERS):
         raise Invalid(NOT_SUPPORTED, f"{name} is not supported in this place: {SEQUENCES}", at)
     if name == "octet_length":
