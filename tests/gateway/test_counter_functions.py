@@ -58,6 +58,15 @@ STORIES = {
         *("SELECT lastval()", "DISCARD SEQUENCES", "SELECT lastval()"),
         *(NEW_ROW, "DISCARD ALL", "SELECT currval('t_id_seq')"),
     ],
+    "renames": [
+        *(NEW_ROW, "ALTER TABLE t RENAME id TO k", "ALTER TABLE t RENAME TO u", "SELECT currval('t_id_seq')"),
+        "SELECT setval(pg_get_serial_sequence('u', 'k'), 9), pg_get_serial_sequence('u', 'k')",
+        "SELECT setval(pg_get_serial_sequence('t', 'id'), 9)",
+        "SELECT setval(pg_get_serial_sequence('u', 'id'), 9)",
+        *("INSERT INTO u DEFAULT VALUES RETURNING k", "SELECT nextval('t_id_seq')"),
+        'ALTER TABLE "Big" RENAME TO small',
+        "SELECT nextval(pg_get_serial_sequence('small', 'Id')), pg_get_serial_sequence('small', 'Id')",
+    ],
     "mistakes": [
         *(
             "SELECT nextval('s')",

@@ -5,7 +5,7 @@ An argument can be a parameter or a column, so a name is resolved when the funct
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -17,6 +17,7 @@ from stele.query.postgres.casts import coerce
 from stele.query.postgres.identity import check_asked_apart, next_numbers, sequence_name
 from stele.query.postgres.names import is_qualified_name, name_parts
 from stele.query.postgres.quoting import quote_ident
+from stele.query.postgres.relations import Tables, relations_named
 from stele.query.postgres.signatures import chosen, signature
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid
 from stele.query.postgres.tokens import CHANGING_COUNTERS
@@ -27,8 +28,7 @@ from stele.query.syntax.tree import Call, Literal_
 from stele.query.values.model import Value
 from stele.query.values.routines import Routine
 from stele.rules.field_notes import Identity
-
-_Tables = Mapping[str, Table]
+from stele.rules.labels import columns_by_label, table_labelled
 
 
 class _Counter(NamedTuple):
@@ -52,33 +52,32 @@ def _relation(text: str) -> str:
     return name
 
 
-def _counters(table: Table) -> Iterator[_Counter]:
-    for each in table.declaration.fields if table.declaration else ():
-        if (identity := each.notes.identity) is not None:
-            yield _Counter(sequence_name(table.name, each.name), table, each.name, identity)
-
-
-def _counter(tables: _Tables, text: str, *, changes: bool) -> _Counter:
+def _counter(tables: Tables, text: str, *, changes: bool) -> _Counter:
     name = _relation(text)
-    candidates = [each for each in tables.values() if name.startswith(each.name)]
-    match [each for table in candidates for each in _counters(table) if each.name == name]:
-        case [found] if found.table.may_write or not changes:
-            return found
-        case [_]:
-            raise Failed("42501", f"permission denied for sequence {name}")
-        case [] if name in tables:
-            raise Failed("42809", f'"{name}" is not a sequence')
-        case []:
-            raise Failed("42P01", f'relation "{name}" does not exist: {SEQUENCES}')
-    raise Failed("42P09", f'several columns have the sequence "{name}": use ALTER COLUMN with RESTART')
+    if not (named := relations_named(tables, name)):
+        raise Failed("42P01", f'relation "{name}" does not exist: {SEQUENCES}')
+    found = [
+        _Counter(name, each.table, each.name, identity)
+        for each in named
+        if each.kind == "sequence" and each.table.declaration
+        for field in each.table.declaration.fields
+        if field.name == each.name and (identity := field.notes.identity)
+    ]
+    if not found:
+        raise Failed("42809", f'"{name}" is not a sequence')
+    if len(found) > 1:
+        raise Failed("42P09", f'several columns have the sequence "{name}": use ALTER COLUMN with RESTART')
+    if changes and not found[0].table.may_write:
+        raise Failed("42501", f"permission denied for sequence {name}")
+    return found[0]
 
 
-def _next(tables: _Tables, context: RunContext, name: str) -> int:
+def _next(tables: Tables, context: RunContext, name: str) -> int:
     counter = _counter(tables, name, changes=True)
     return next_numbers(counter.table.name, counter.column, 1, context)[0]
 
 
-def _set(tables: _Tables, context: RunContext, name: str, number: int, is_called: bool = True) -> int:
+def _set(tables: Tables, context: RunContext, name: str, number: int, is_called: bool = True) -> int:
     counter = _counter(tables, name, changes=True)
     _, _, step, least, most = counter.identity
     if not least <= number <= most:
@@ -90,12 +89,12 @@ def _set(tables: _Tables, context: RunContext, name: str, number: int, is_called
     return number
 
 
-def _current(tables: _Tables, context: RunContext, name: str) -> int:
+def _current(tables: Tables, context: RunContext, name: str) -> int:
     counter = _counter(tables, name, changes=False)
     return _asked(context, counter.key, counter.key, f'currval of sequence "{counter.name}"')
 
 
-def _last(tables: _Tables, context: RunContext) -> int:
+def _last(tables: Tables, context: RunContext) -> int:
     return _asked(context, ANY_COUNTER, context.counted.last, "lastval")
 
 
@@ -108,13 +107,13 @@ def _asked(context: RunContext, asked: str, key: str, what: str) -> int:
     return int(number)
 
 
-def _serial_sequence(tables: _Tables, context: RunContext, text: str, column: str) -> str | None:
-    if (table := tables.get(name := _relation(text))) is None:
+def _serial_sequence(tables: Tables, context: RunContext, text: str, column: str) -> str | None:
+    if (table := table_labelled(tables.values(), name := _relation(text))) is None:
         raise Failed("42P01", f'relation "{name}" does not exist')
-    if table.declaration is None or all(each.name != column for each in table.declaration.fields):
+    if (field := columns_by_label(table.declaration, table.sql).get(column)) is None:
         raise Failed("42703", f'column "{column}" of relation "{name}" does not exist')
-    names = (each.name for each in _counters(table) if each.column == column)
-    return next((f"public.{quote_ident(each)}" for each in names), None)
+    sequence = sequence_name(table.name, field.name, table.sql)
+    return None if field.notes.identity is None else f"public.{quote_ident(sequence)}"
 
 
 FUNCTIONS = {
@@ -134,7 +133,7 @@ def as_text(argument: syntax.Node) -> syntax.Node:
     return argument
 
 
-def call(tables: _Tables, name: str, arguments: Sequence[Typed], at: int) -> Typed:
+def call(tables: Tables, name: str, arguments: Sequence[Typed], at: int) -> Typed:
     """Resolve a call of one of FUNCTIONS. Raises Invalid."""
     compute, *texts = FUNCTIONS[name]
     found = chosen(name, [signature(each, None) for each in texts], arguments, at)
