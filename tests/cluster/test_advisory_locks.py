@@ -1,6 +1,8 @@
 """An advisory lock outlasts its leader, and a connection that loses one cannot commit."""
 
 import asyncio
+import signal
+import sys
 from contextlib import closing
 
 import aiohttp
@@ -16,7 +18,9 @@ pytestmark = pytest.mark.extended
 TRY = "SELECT pg_try_advisory_lock(%s)"
 
 
-async def test_a_lock_outlasts_its_leader_but_not_its_lease(sound):
+async def test_a_lock_outlasts_its_leader_but_not_its_lease(sound, monkeypatch):
+    # A fork's launcher would not pass on SIGSTOP.
+    monkeypatch.setattr("tests.gateway.conftest.stele_command", lambda: [sys.executable, "-m", "stele"])
     urls = [each.http for each in sound.nodes()]
     async with Client(urls) as client, aiohttp.ClientSession() as session:
         await client.create_ledger("shop")
@@ -24,19 +28,22 @@ async def test_a_lock_outlasts_its_leader_but_not_its_lease(sound):
         leader = await leader_of(session, sound)
     with (
         running_gateway(",".join(urls)) as gateway,
-        running_gateway(leader.http) as cut_off,
+        running_gateway(",".join(urls)) as pausing,
         closing(psycopg.connect(gateway.database("shop").dsn, autocommit=True)) as holder,
         closing(psycopg.connect(gateway.database("shop").dsn, autocommit=True)) as other,
-        closing(psycopg.connect(cut_off.database("shop").dsn, autocommit=True)) as loser,
+        closing(psycopg.connect(pausing.database("shop").dsn, autocommit=True)) as loser,
     ):
         holder.execute("CREATE TABLE t (id int PRIMARY KEY)")
         holder.execute("SELECT pg_advisory_lock(1)")
-        loser.execute("BEGIN; SELECT pg_advisory_lock(2); INSERT INTO t VALUES (1)")
         sound.kill(leader)
-        assert other.execute(TRY, (2,)).fetchone() == (True,)
+        assert loser.execute(TRY, (2,)).fetchone() == (True,)
         assert other.execute(TRY, (1,)).fetchone() == (False,)
         assert holder.execute("SELECT pg_advisory_unlock(1)").fetchone() == (True,)
-        with pytest.raises(psycopg.OperationalError):
-            loser.execute("COMMIT")
-        assert loser.broken
+
+        loser.execute("BEGIN; INSERT INTO t VALUES (1)")
+        pausing.process.send_signal(signal.SIGSTOP)
+        other.execute("SELECT pg_advisory_lock(2)")
+        loser.pgconn.send_query(b"COMMIT")
+        pausing.process.send_signal(signal.SIGCONT)
+        assert loser.pgconn.get_result().status == psycopg.pq.ExecStatus.FATAL_ERROR
         assert other.execute("SELECT * FROM t").fetchall() == []

@@ -35,6 +35,7 @@ class Gateway:
     log_file: Path
     name: str = ""
     host: str = HOST
+    process: subprocess.Popen | None = None
 
     @property
     def dsn(self):
@@ -62,7 +63,7 @@ def running_gateway(endpoint, *options):
                 if process.poll() is not None or time.monotonic() > deadline_s:
                     pytest.fail(f"the gateway did not start:\n{log_file.read_text()}")
                 time.sleep(0.02)
-            yield Gateway(endpoint, int(found[1]), log_file)
+            yield Gateway(endpoint, int(found[1]), log_file, process=process)
         finally:
             process.kill()
             process.wait()
