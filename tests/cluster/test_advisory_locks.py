@@ -11,6 +11,7 @@ import pytest
 
 from stele.client import Client
 from tests.cluster.cluster import leader_of
+from tests.forks import STELE
 from tests.gateway.conftest import running_gateway
 
 pytestmark = pytest.mark.extended
@@ -20,7 +21,7 @@ TRY = "SELECT pg_try_advisory_lock(%s)"
 
 async def test_a_lock_outlasts_its_leader_but_not_its_lease(sound, monkeypatch):
     # A fork's launcher would not pass on SIGSTOP.
-    monkeypatch.setattr("tests.gateway.conftest.stele_command", lambda: [sys.executable, "-m", "stele"])
+    monkeypatch.setattr("tests.gateway.conftest.stele_command", lambda: [sys.executable, "-m", STELE])
     urls = [each.http for each in sound.nodes()]
     async with Client(urls) as client, aiohttp.ClientSession() as session:
         await client.create_ledger("shop")
