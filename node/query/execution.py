@@ -172,7 +172,7 @@ def prepare(
             statement,
             [each.name for each in tables if each.may_read and not each.is_dropped],
             [each.name for each in tables if each.may_write and not each.is_dropped],
-            {each.name: each.readable_indexes for each in tables},
+            {each.name: each.indexes_of_stored for each in tables},
             codec_named(codec_name).literals,
             dropped=[each.name for each in tables if each.may_read and each.is_dropped],
             strict=strict,
@@ -221,8 +221,17 @@ def execute(
     planned.check_parameters(len(ask.parameters))
     parameters = values.parameters(ask.parameters, ask.types)
     if isinstance(planned.schema_change, SchemaChange | SchemaSteps):
-        return Answer(found.take(), schema_change=planned.schema_change, tag=tag(0))
-    lacking = {each.table: each.missing_index for each in planned.readings if each.missing_index}
+        change = planned.schema_change
+        if ask.postgres is not None and isinstance(change, SchemaSteps):
+            from stele.query.postgres.new_columns import with_initial_values
+
+            change = with_initial_values(change, context, ask.postgres.time_zone)
+        return Answer(found.take(), schema_change=change, tag=tag(0))
+    lacking = {
+        each.table: each.missing_index
+        for each in planned.readings
+        if each.missing_index and (postgres is not None or not _wants_initials(each, tables))
+    }
     if ask.scans:
         lacking = {}
     if lacking:
@@ -250,6 +259,7 @@ def execute(
         is_cosigned=ask.is_cosigned,
         warns_by_pages=any("." in ".".join(each) for each in paths),  # See MissedFieldCheck.
         warn_of_erasure=context.warn,
+        fills=postgres is not None,
     )
     if planned.past_tables or ask.as_of_us is not None:
         for warning in _lag_warnings(ask, planned.sources(parameters, context), read_pages):
@@ -308,6 +318,11 @@ def execute(
         return Refusal("query-too-large", str(error))
     finally:
         send(Read(_observed(planned.readings, readers)))
+
+
+def _wants_initials(reading: Reading, tables: Iterable[Table]) -> bool:
+    """Whether a reading's missing index would have initial values, so that PartiQL could not use it."""
+    return any(each.name == reading.table and each.has_initials_in(reading.wanted) for each in tables)
 
 
 def _with_coverage(

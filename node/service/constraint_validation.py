@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence, Set
 from functools import partial
 from typing import Any
 
@@ -13,11 +13,13 @@ from msgspec.structs import replace
 from node import limits
 from stele.format.index_keys import encode
 from stele.format.names import table_name
+from stele.query.postgres.schema_steps import ABSENT
 from stele.rules.conditions import terms_of
-from stele.rules.declaration import Check, Declaration, Reference, folded
+from stele.rules.declaration import Check, Declaration, Reference, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.index_layout import Document, key_in, layout_of
+from stele.rules.initial_values import filled, initials_among, with_not_nulls
 from stele.rules.keys import check_key
 from stele.rules.references import with_keys
 from stele.rules.table import IndexDefinition, TableEntry
@@ -98,16 +100,18 @@ class Validation:
         entry: TableEntry,
         dropped: View | None = None,
         unique: IndexDefinition | None = None,
+        added: Collection[str] = (),
     ) -> None:
         """Prepare to check a change of a table's declaration from `before` to that of `entry`.
 
         For a dropped table, `dropped` is the last view that has the table. Only its references are checked.
-        With `unique`, the values of that index are checked, too.
+        With `unique`, the values of that index are checked, too. No document may have a value for the
+        `added` columns yet.
         """
         self.table = entry.name
         self.subject: object = None
         """What is validated, if that does not depend on uncommitted writes. Another request can resume it."""
-        self._wanted = wanted = with_keys(entry)
+        self._wanted = wanted = rules_in(entry)
         unproven = _unproven(before, wanted or Declaration())
         self._entry = replace(
             entry, declaration=unproven, sql=entry.sql and replace(entry.sql, foreign_keys=())
@@ -122,6 +126,10 @@ class Validation:
         self._rules = rules_of(unproven)
         self._lower_names = {each.name.lower() for each in unproven.fields}
         self.unique = unique
+        self._added = {folded(name): bool(initials_among(entry.sql, [name])) for name in added}
+        """For each new column, whether even a null is a value, because it would hide the initial one."""
+        self._was_closed = before is not None and before.closed
+        self._reads_only_added = unique is None and _reads_only(self._added.keys(), before, unproven)
         self._holders = _Holders()
         self._found_targets: set[tuple[str, str]] = set()
         self._after: str | None = ""
@@ -141,7 +149,7 @@ class Validation:
                 self.table, "", self._after, _PAGE_DOCUMENTS, limits.QUERY_PAGE_SIZE_BYTES
             )
             self.check(view, documents)
-            self._after = after
+            self._after = None if documents and self._are_alike(view) else after
             return
         marker, keys, seq = f'"table":"{table_id}"'.encode(), dict[str, None](), self.seq
         while seq < min(view.seq, self.seq + _BLOCKS_AT_ONCE) and len(keys) < limits.QUERY_PAGE_ROWS:
@@ -155,6 +163,12 @@ class Validation:
                 return
         self.check(view, [(key, payload) for key in keys if (payload := self._content(view, key))])
         self.seq = seq
+
+    def _are_alike(self, view: View) -> bool:
+        """Whether one document stands for all, because the new rules read only fields that none has."""
+        if not self._reads_only_added:
+            return False
+        return not self._added or self._was_closed or view.lacks_fields(self.table, self._added.keys())
 
     def _changes_target(self, encoded: bytes) -> bool:
         leaf = decode_leaf(encoded)
@@ -172,7 +186,8 @@ class Validation:
         rules, exists = self._rules, partial(self._exists, view)
         for key, payload in documents:
             try:
-                rules.check(document := rules.stored(self._members(payload)))
+                self._check_absent(payload)
+                rules.check(document := rules.stored(self._members(filled(self._entry.sql, payload))))
                 check_key(rules.declaration, key, document)
                 if rules.declaration.references and (
                     put := view.references.referring(self._entry, key, document)
@@ -182,6 +197,13 @@ class Validation:
                 raise InvalidDocument(key, error) from None
             if self.unique is not None:
                 self._check_unique(view, self.unique, key, payload)
+
+    def _check_absent(self, payload: bytes) -> None:
+        for name, value in _decode(payload).items() if self._added else ():
+            if (null_counts := self._added.get(folded(name))) is not None and (
+                null_counts or value is not None
+            ):
+                raise ConstraintViolated(quoted(name), ABSENT, f"it has the field {quoted(name)}")
 
     def holders(self, values: bytes) -> list[str]:
         """The keys of the documents that may have these encoded values in the unique index."""
@@ -217,6 +239,20 @@ class Validation:
                 raise Duplicate(index.name, (other, key))
         if self._holders.count > UNIQUE_VALUES_MAX:
             raise TooManyValues(index.name)
+
+
+def rules_in(entry: TableEntry) -> Declaration | None:
+    """All rules that a table's documents obey once they have their initial values."""
+    declared = with_keys(entry)
+    return declared and with_not_nulls(declared, entry.sql)
+
+
+def _reads_only(names: Set[str], before: Declaration | None, unproven: Declaration) -> bool:
+    """Whether the `unproven` rules depend only on the fields with these folded names."""
+    if before is None or unproven.closed or unproven.primary_key != before.primary_key:
+        return False
+    changed = {folded(each.name) for each in unproven.fields if each not in before.fields}
+    return changed.union(*map(_names, unproven.checks), *map(_names, unproven.references)) <= names
 
 
 def _unproven(before: Declaration | None, wanted: Declaration) -> Declaration:

@@ -19,11 +19,11 @@ from node.service.constraint_validation import (
     InvalidDocument,
     TooManyValues,
     Validation,
+    rules_in,
 )
 from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.rules.declaration import Declaration
-from stele.rules.references import with_keys
 from stele.rules.table import IndexDefinition, TableEntry
 
 CHECK_TIMEOUT_S = 20.0
@@ -49,15 +49,23 @@ class Declaring:
         before: TableEntry,
         tested: TableEntry,
         index: IndexDefinition | None = None,
+        added: tuple[str, ...] = (),
     ) -> Validation:
         """Check the snapshot and the buffered writes against the rules that `tested` adds, or an index."""
         pending, base = transaction.pending, transaction.snapshot
-        validation = Validation(transaction.view, with_keys(before), tested, unique=index)
+        validation = Validation(transaction.view, rules_in(before), tested, unique=index, added=added)
         written = transaction.copy_writes([tested.name, *validation.targets])
         view = WrittenView(base, pending, written, base.seq)
         if not written:
             ids = [view.id_of(each) for each in (tested.name, *sorted(validation.targets))]
-            validation.subject = base.ledger_id, *ids, before, tested, index and (index.name, index.fields)
+            validation.subject = (
+                base.ledger_id,
+                *ids,
+                before,
+                tested,
+                added,
+                index and (index.name, index.fields),
+            )
             kept = self._unfinished.pop(validation.subject, None)
             validation = kept if kept is not None and kept.seq <= base.seq else validation
         deadline_s = asyncio.get_running_loop().time() + CHECK_TIMEOUT_S

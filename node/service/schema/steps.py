@@ -13,6 +13,7 @@ from node.access.roles import require
 from node.ledger.pending import Definition
 from node.ledger.transaction import Transaction
 from node.problems import Problem
+from node.service.constraint_validation import rules_in
 from node.service.referencing import check_targets, resolved
 from node.service.schema.declaring import Declaring
 from node.service.sender import Sender
@@ -164,7 +165,7 @@ class Defining:
             after, sql = split_keys(alter(with_keys(entry)), entry.sql or NO_SQL)
         except QueryError as error:
             raise Problem("query-invalid", str(error)) from error
-        await self._declare(Redeclare(table, entry.declaration, after, None, write_once, sql))
+        await self._declare(Redeclare(table, entry.declaration, after, None, write_once, sql.pruned(after)))
 
     async def redeclare(self, step: Redeclare) -> None:
         """Add a step of ALTER TABLE in PostgreSQL's dialect."""
@@ -200,7 +201,7 @@ class Defining:
         self._derive_keys(before, entry)
         tested = replace(entry, declaration=step.tested or entry.declaration)
         if _obeyed(tested) != _obeyed(before):
-            await self.declaring.validate(self.sender, transaction, before, tested)
+            await self.declaring.validate(self.sender, transaction, before, tested, added=step.added)
         states = {each.name: each.state for each in transaction.view.indexes(info.name)}
         command = commands.DeclareTable(
             self._ledger,
@@ -336,7 +337,7 @@ def _continued(info: TableInfo) -> TableEntry:
 
 def _obeyed(entry: TableEntry) -> Declaration:
     """The rules that a table's documents must obey, without defaults and the names of constraints."""
-    found = with_keys(entry) or Declaration()
+    found = rules_in(entry) or Declaration()
     return replace(
         found,
         fields=tuple([replace(each, default="") for each in found.fields]),

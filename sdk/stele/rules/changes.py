@@ -196,7 +196,7 @@ def check_initials_stay(old: TableEntry, new: TableEntry) -> None:
         if old.write_once_seq is not None or old.rule("put"):
             fact = f"{what} is part of its rows, which are write-once or need approvals"
             advice = "keep the column" if name in before else "add the column without a default"
-            raise RuleBroken("rule-refused", fact, advice)
+            raise RuleBroken("write-once" if old.write_once_seq else "approval-required", fact, advice)
         for index in old.live_indexes:
             if name in _indexed_initials(index, old) | _indexed_initials(index, new):
                 raise RuleBroken(

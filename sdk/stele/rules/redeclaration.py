@@ -10,12 +10,9 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from stele.rules.declaration import DEFAULT_LENGTH_MAX, Declaration, Field, field_named, folded
+from stele.rules.declaration import Declaration, Field, field_named, folded
 from stele.rules.documents import DECLARATIONS_CACHED
 from stele.rules.sql import Sql
-
-_NOTED_LENGTH_MAX = DEFAULT_LENGTH_MAX * 3 // 4
-"""The notes of dropped columns leave the rest to a later default or constraint."""
 
 
 def pruned(declaration: Declaration, ended_indexes: Collection[str] = ()) -> Declaration:
@@ -43,17 +40,6 @@ def dropped_columns(declaration: Declaration | None, sql: Sql | None = None) -> 
     fields = () if declaration is None else declaration.fields
     names = frozenset(name for each in fields for name in each.notes.without)
     return names.union(sql.dropped if sql else ()).difference(each.name for each in fields)
-
-
-def with_dropped(declaration: Declaration, names: Collection[str], *, keeps_key: bool) -> Declaration:
-    """Note dropped columns on other fields, as far as those have room. The fields of the key come last."""
-    fields, key = {each.name: each for each in declaration.fields}, declaration.primary_key
-    hosts = [*[each for each in fields if each not in key], *(() if keeps_key else key)]
-    for name in sorted({*names} - dropped_columns(declaration) - fields.keys()):
-        noted = (fields[each].with_more_notes("without", name) for each in hosts)
-        if host := next((each for each in noted if len(each.default) <= _NOTED_LENGTH_MAX), None):
-            fields[host.name] = host
-    return replace(declaration, fields=tuple(fields.values()))
 
 
 def retyped(old: Field, new: Field) -> Field:

@@ -11,6 +11,8 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
+from stele.rules.declaration import Declaration
+
 Action = Literal["no action", "restrict", "cascade", "set null", "set default"]
 
 
@@ -34,6 +36,7 @@ class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     name: str
     label: str = ""
     comment: str = ""
+    constraint_comment: str = ""
 
 
 class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -67,6 +70,8 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
     foreign_keys: tuple[ForeignKey, ...] = ()
     dropped: tuple[str, ...] = ()
     """The dropped columns whose values documents may still have."""
+    constraint_comments: tuple[tuple[str, str], ...] = ()
+    """The comments of checks and foreign keys, with their names."""
 
     @property
     def stored(self) -> Sql | None:
@@ -97,5 +102,30 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
         found = {each.name: each for each in self.indexes} | {name: replace(self.index(name), **members)}
         return replace(self, indexes=tuple([each for each in found.values() if each != SqlIndex(each.name)]))
 
+    def without_index(self, name: str) -> Sql:
+        return replace(self, indexes=tuple([each for each in self.indexes if each.name != name]))
+
+    def with_constraint_comment(self, name: str, comment: str) -> Sql:
+        found = dict(self.constraint_comments) | {name: comment}
+        return replace(self, constraint_comments=tuple([each for each in found.items() if each[1]]))
+
+    def pruned(self, declaration: Declaration | None) -> Sql:
+        """Copy the properties without those of the columns and constraints that no longer exist."""
+        declared = declaration or Declaration()
+        columns, constraints = {each.name for each in declared.fields}, constraint_names(declared, self)
+        return replace(
+            self,
+            columns=tuple([each for each in self.columns if each.name in columns]),
+            dropped=tuple([each for each in self.dropped if each not in columns]),
+            constraint_comments=tuple([each for each in self.constraint_comments if each[0] in constraints]),
+        )
+
 
 NO_SQL = Sql()
+
+
+def constraint_names(declaration: Declaration, sql: Sql) -> set[str]:
+    """The names of a table's checks and foreign keys."""
+    return {
+        each.name for kind in (declaration.checks, declaration.references, sql.foreign_keys) for each in kind
+    }

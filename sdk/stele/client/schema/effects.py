@@ -29,6 +29,7 @@ from stele.query.syntax.schema import (
 )
 from stele.query.syntax.tree import Define
 from stele.rules.declaration import Declaration
+from stele.rules.initial_values import with_not_nulls
 from stele.rules.table import TableEntry
 from stele.wire.ledgers import IndexInfo, TableInfo
 
@@ -109,7 +110,8 @@ def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
         case CreateTable():
             return table.created_seq > seq and _is_like(table, effect.declaration, effect.write_once)
         case Redeclare():
-            return _is_like(table, effect.after, effect.write_once)
+            sql = table.sql if effect.sql is None else effect.sql
+            return _is_like(table, effect.after and with_not_nulls(effect.after, sql), effect.write_once)
         case DropTable():
             return table.created_seq > seq
         case CreateIndex():
@@ -131,5 +133,6 @@ def _is_like(table: TableInfo, declaration: Declaration | None, write_once: bool
         references = [(each.name, each.fields, each.table.lower()) for each in given.references]
         return replace(given, fields=fields, references=()), references
 
-    is_equal = comparable(table.declaration or Declaration()) == comparable(declaration or Declaration())
+    stored = with_not_nulls(table.declaration or Declaration(), table.sql)
+    is_equal = comparable(stored) == comparable(declaration or Declaration())
     return is_equal and write_once in (None, table.write_once_seq is not None)

@@ -50,8 +50,11 @@ def _labelled(table: TableInfo, targets: Mapping[str, str]) -> TableInfo:
         is_usual = not each.notes.identity or sequence == sequence_name(table.label, columns[each.name])
         shown = shown.with_column(each.name, label="", sequence="" if is_usual else sequence)
     for name in (key_name(table.name, declared), *[each.name for each in table.indexes]):
-        if comment := sql.index(name).comment:
-            shown = shown.with_index(sql.index_label(name), comment=comment)
+        comments = {
+            "comment": sql.index(name).comment,
+            "constraint_comment": sql.index(name).constraint_comment,
+        }
+        shown = shown.with_index(sql.index_label(name), **comments)
     named = with_names(replace(declared, fields=tuple(map(field, declared.fields))), columns)
     named, shown = with_targets(named, sql_with_names(shown, columns), targets)
     return replace(

@@ -55,11 +55,9 @@ _RELATION_SIZE = (
     f"CASE WHEN {lookup('regclass', '{0}')} IS NOT NULL AND {lookup('index', '{0}')} IS NULL "
     f"THEN {_NO_SIZE} END"
 )
+_OF_CLASS, _OF_CONSTRAINT = (lookup(f"{each} description", "{0}") for each in ("pg_class", "pg_constraint"))
 _NOTHING = (
-    # No object has a comment or partitions, and there are no such objects as the others.
-    "col_description(oid int4) text",
-    "obj_description(oid) text",
-    "obj_description(oid name) text",
+    # No shared object has a comment, no table has partitions, and there are no such objects as the others.
     "shobj_description(oid name) text",
     "pg_get_partkeydef(oid) text",
     "pg_get_function_arguments(oid) text",
@@ -83,6 +81,11 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "current_user() name": "{user}",
     "session_user() name": "{user}",
     "version() text": "{version}",
+    "col_description(oid int4) text": lookup("pg_class description", "{0}", "{1}"),
+    "obj_description(oid) text": f"coalesce({_OF_CLASS}, {_OF_CONSTRAINT})",
+    "obj_description(oid name) text": (
+        f"CASE {{1}} WHEN 'pg_class' THEN {_OF_CLASS} WHEN 'pg_constraint' THEN {_OF_CONSTRAINT} END"
+    ),
     "format_type(oid int4) text": _FORMAT_TYPE,
     "pg_collation_is_visible(oid) bool": "true",
     "pg_database_size(name) int8": f"CASE WHEN {{0}} IS NOT NULL THEN {_NO_SIZE} END",

@@ -29,6 +29,8 @@ from stele.rules.conditions import condition_text
 from stele.rules.declaration import Condition, Declaration, Field
 from stele.rules.field_notes import Identity
 from stele.rules.index_layout import parse_field
+from stele.rules.initial_values import with_not_nulls
+from stele.rules.sql import NO_SQL, Sql
 from stele.wire.ledgers import TableInfo
 
 SCHEMAS = {"pg_catalog": 11, "public": 2200, "information_schema": 13212}
@@ -69,6 +71,10 @@ class _Table(NamedTuple):
     key_oid: int
 
     @property
+    def sql(self) -> Sql:
+        return self.info.sql or NO_SQL
+
+    @property
     def key_name(self) -> str:
         return key_name(self.info.name, self.info.declaration)
 
@@ -105,6 +111,13 @@ class Rows:
 
     def _add(self, relation: str, /, **row: Any) -> None:
         self.of[relation].append(row)
+
+    def _describe(self, kind: str, oid: int, comment: str, number: int = 0) -> None:
+        """Add the comment of an object that the relation `kind` lists, if it has one."""
+        if comment:
+            self.texts[f"{kind} description", oid, number] = comment
+            classoid = self.relations["pg_catalog", kind]
+            self._add("pg_description", objoid=oid, classoid=classoid, objsubid=number, description=comment)
 
     def _oid(self, *identity: str) -> int:
         """Allocate an object's OID from the hash of its identity.
@@ -185,7 +198,7 @@ class Rows:
                 self._add("pg_attrdef", oid=self._oid(name, column), adrelid=oid, adnum=number, adbin=default)
 
     def _table(self, info: TableInfo) -> _Table:
-        declaration = info.declaration or Declaration()
+        declaration = with_not_nulls(info.declaration or Declaration(), info.sql)
         key = declaration.primary_key
         columns = [
             _Column(
@@ -234,7 +247,9 @@ class Rows:
         )  # fmt: skip
         place = self._place(table)
         self._add("tables", **place, table_type="BASE TABLE", is_insertable_into="YES", is_typed="NO")
+        self._describe("pg_class", table.oid, table.sql.comment)
         for number, column in enumerate(table.columns, 1):
+            self._describe("pg_class", table.oid, table.sql.column(column.name).comment, number)
             self._add(
                 "columns", **place, **_type_columns(column.type), column_name=column.name,
                 ordinal_position=number, column_default=column.default or None,
@@ -303,6 +318,7 @@ class Rows:
             indcollation=[_collation(each.type.name) for each in columns], indoption=[0] * len(paths),
             indexprs=", ".join(part for part, each in zip(parts, numbers, strict=True) if not each) or None,
         )  # fmt: skip
+        self._describe("pg_class", oid, table.sql.index(name).comment)
         start = f"CREATE {'UNIQUE ' * unique}INDEX {quote_ident(name)} ON"
         enclosed = [part if each else f"({part})" for part, each in zip(parts, numbers, strict=True)]
         definition = f"{start} public.{quote_ident(table.info.name)} USING btree ({', '.join(enclosed)})"
@@ -345,6 +361,10 @@ class Rows:
         self, table: _Table, name: str, kind: str, text: str, columns: Sequence[str], **more: Any
     ) -> None:
         oid = self._oid(table.info.id, kind, name)
+        comment = dict(table.sql.constraint_comments).get(name, "")
+        self._describe(
+            "pg_constraint", oid, table.sql.index(name).constraint_comment if kind in "pu" else comment
+        )
         more = dict.fromkeys(("confupdtype", "confdeltype", "confmatchtype"), " ") | more
         is_deferred = kind == "f" and name in deferred_names(table.info.declaration)
         text += " DEFERRABLE INITIALLY DEFERRED" * is_deferred

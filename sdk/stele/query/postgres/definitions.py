@@ -8,15 +8,17 @@ from functools import partial
 from msgspec.structs import replace
 
 from stele.query.errors import QueryInvalid
+from stele.query.postgres.added_columns import check_filled
 from stele.query.postgres.advice import SEQUENCES
 from stele.query.postgres.columns import type_of
+from stele.query.postgres.comments import comment
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import MAXIMA, WIDENING, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name
 from stele.query.postgres.relations import exists, missing, relations_named, relations_of, table_named
 from stele.query.postgres.renames import label_notices, rename_column, rename_constraint, rename_relation
-from stele.query.postgres.schema_steps import SchemaSteps, Step, columns_being_filled
+from stele.query.postgres.schema_steps import SchemaSteps, Step
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, Unparsable
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft
@@ -73,6 +75,8 @@ class DefinitionParser(IdentityParser):
         self.ignored: CreateTable | None = None
 
     def statement(self) -> tuple[list[Step], str]:
+        if self.take("COMMENT"):
+            return comment(self, self._tables), "COMMENT"
         verb = self.need("CREATE", "ALTER", "DROP").word
         is_unique = verb == "CREATE" and self.take("UNIQUE") is not None
         tag = f"{verb} {(self.need('INDEX') if is_unique else self.advance()).word}"
@@ -239,11 +243,7 @@ class DefinitionParser(IdentityParser):
                 return
             self.take("COLUMN")
             is_optional, name = self.take_all("IF", "NOT", "EXISTS"), self.name()
-            if name.text in columns_being_filled(draft.declared):
-                advice = "repeat the statement that has added it, with stele.commit_in_parts"
-                raise self.error(
-                    "42701", f'column "{name.text}" exists, but is not yet filled: {advice}', name.at
-                )
+            check_filled(draft.table, name)
             if is_optional and draft.has(name):
                 self._ignore_column(draft, name)
             else:

@@ -63,6 +63,9 @@ def rename_constraint(tables: Tables, table: Table, old: Identifier, new: Identi
         references=renamed(draft.declared.references),
     )
     draft.sql = replace(draft.sql, foreign_keys=renamed(draft.sql.foreign_keys))
+    draft.sql = draft.sql.with_constraint_comment(
+        new.text, dict(table.sql.constraint_comments).get(old.text, "")
+    )
     return draft.alteration()
 
 

@@ -15,13 +15,7 @@ from stele.rules.keys import RULE as KEY_RULE
 from stele.rules.sql import Sql
 
 ABSENT = "$absent"
-"""The name of ALTER TABLE's temporary check that no existing document has a value for a new column."""
-EMPTY = "$empty"
-"""The name of ALTER TABLE's temporary check that a table is empty when it gets a column with a default."""
-UNNOTED = "$unnoted"
-"""The name of the temporary check that a dropped column has no values, if the table cannot note its name."""
-FILLING = "stele_filling_"
-"""The start of the name of a check that marks new columns whose default the gateway is still filling in."""
+"""The name of the rule that no existing document has a value for a new column."""
 _KEPT = "$kept"
 """The name of a temporary CHECK constraint, which ensures that the columns being dropped hold no values.
 
@@ -31,19 +25,8 @@ It is used in tables that are write-once or require approvals.
 _REFUSALS = {
     ABSENT: (
         NOT_SUPPORTED,
-        "documents have a field with the new column's name, such as a dropped column: choose another name, "
+        "documents have a field with the new column's name: choose another name, "
         "or remove the field with UPDATE … REMOVE in Stele's dialect",
-    ),
-    EMPTY: (
-        NOT_SUPPORTED,
-        "existing rows cannot get the default of a new column in one transaction: SET stele.commit_in_parts "
-        "= on in a gateway's session that may read and write the table; or add the column without its "
-        "default, UPDATE the rows, and then SET DEFAULT",
-    ),
-    UNNOTED: (
-        NOT_SUPPORTED,
-        "the dropped column's values would stay in later revisions: first set the column to NULL in all "
-        "rows, or add another column",
     ),
     KEY_RULE: (
         NOT_SUPPORTED,
@@ -61,18 +44,6 @@ _REFUSALS = {
 
 def columns_of(condition: Condition) -> set[str]:
     return {each.path[0] for each in terms_of(condition) if each.path}
-
-
-def columns_being_filled(declared: Declaration) -> set[str]:
-    markers = [each.condition for each in declared.checks if each.name.startswith(FILLING)]
-    return {name for each in markers for name in columns_of(each)}
-
-
-def without_documents(rule: str, field: Field) -> Declaration:
-    """A schema that only an empty table satisfies: its check, named `rule`, is always false."""
-    is_null = Condition("is-null", (Condition("field", path=(field.name,)),))
-    never = Check(rule, Condition("and", (is_null, Condition("false"))))
-    return Declaration((replace(field, not_null=False),), (never,))
 
 
 def without_values(rule: str, fields: Sequence[Field]) -> Check:
@@ -96,6 +67,10 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     """The table's new properties, which may be empty. None keeps the present ones."""
     replaced_sql: Sql | None = None
     """With `sql`, the member `sql` of the entry for which the step was planned."""
+    added: tuple[str, ...] = ()
+    """The new columns, for which no document may have a value yet."""
+    defaults: tuple[Field, ...] = ()
+    """The new columns whose defaults become their initial values when the statement runs."""
 
     def protecting(self) -> Redeclare:
         """Add a check that dropped columns are empty, for a table that is write-once or needs approvals."""

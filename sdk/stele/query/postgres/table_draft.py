@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.postgres import syntax, zones
+from stele.query.postgres.added_columns import UNEVALUATED, before_rewrite, gives_value, is_volatile, rewrite
 from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
@@ -19,16 +20,11 @@ from stele.query.postgres.identity import MAXIMA, sequence_name, with_identity
 from stele.query.postgres.key_names import NO_ACTIONS, key_name
 from stele.query.postgres.relations import Tables, exists, relations_of, table_named
 from stele.query.postgres.schema_steps import (
-    ABSENT,
-    EMPTY,
-    UNNOTED,
     Redeclare,
     Restart,
     Step,
-    columns_being_filled,
+    Unused,
     columns_of,
-    without_documents,
-    without_values,
 )
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
@@ -38,10 +34,11 @@ from stele.rules.declaration import Check, Declaration, Field, Reference, folded
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.field_notes import Actions, Identity, NoteName
+from stele.rules.initial_values import split_not_nulls, with_not_nulls
 from stele.rules.keys import key_fields
 from stele.rules.labels import columns_by_label, free_name
-from stele.rules.redeclaration import dropped_columns, pruned, with_dropped
-from stele.rules.references import References, references_of
+from stele.rules.redeclaration import dropped_columns, pruned
+from stele.rules.references import References
 from stele.rules.sql import NO_SQL
 from stele.rules.table import TableEntry
 
@@ -57,11 +54,13 @@ class TableDraft:
 
     def __init__(self, table: Table, tables: Tables) -> None:
         self.table = table
-        self.declared = table.declaration or Declaration()
+        self.declared = self._before = with_not_nulls(table.declaration or Declaration(), table.entry.sql)
         self.sql = table.sql
         self.write_once: bool | None = None
         self._tables = tables
         self._relations = relations_of(tables) | {table.label}
+        self._added: list[Field] = []
+        """The new columns with the defaults that existing rows get, which a later action cannot change."""
         self._created: list[CreateIndex] = []
         self._dropped: list[str] = []
         self._restarts: list[Restart] = []
@@ -106,7 +105,8 @@ class TableDraft:
     def add_column(self, name: Identifier, field: Field) -> None:
         stored = self.free_column(name)
         self.label_column(stored, name.text)
-        self.change(fields=(*self.declared.fields, _checked(replace(field, name=stored), name.at)))
+        self._added.append(_checked(replace(field, name=stored), name.at))
+        self.change(fields=(*self.declared.fields, self._added[-1]))
 
     def free_column(self, name: Identifier) -> str:
         """The stored name for a new label: one under which no row can have another column's value."""
@@ -114,7 +114,8 @@ class TableDraft:
             raise self._wrong_column("42701", name, "already exists")
         declared = [each.name for each in self.declared.fields]
         return free_name(
-            name.text, [*declared, *self._former_columns(), *dropped_columns(self.table.declaration)]
+            name.text,
+            [*declared, *self._former_columns(), *dropped_columns(self.table.declaration, self.sql)],
         )
 
     def change_column(self, name: Identifier, new: Field) -> None:
@@ -193,7 +194,7 @@ class TableDraft:
             ),
         )
         self.declared = pruned(self.declared)
-        self.sql = self.sql.with_column(field.name, label="", sequence="")
+        self.sql = self.sql.pruned(self.declared)
         for index in self.table.indexes:
             paths = [*index.fields, *filter(None, [index.sum])]
             if any(folded(path_of(each)[0]) == folded(field.name) for each in paths):
@@ -255,6 +256,7 @@ class TableDraft:
     def _new_index(self, label: str, taken: Collection[str]) -> str:
         """Take a label for an index or the primary key, and return its stored name."""
         stored = free_name(label, taken) if label in taken else label
+        self.sql = self.sql.without_index(stored)
         self.label_index(stored, label)
         self._relations.add(label)
         return stored
@@ -262,7 +264,7 @@ class TableDraft:
     def drop_index(self, name: str) -> None:
         self._dropped.append(name)
         self._relations.discard(self.sql.index_label(name))
-        self.label_index(name, name)
+        self.sql = self.sql.without_index(name)
 
     def add_reference(
         self,
@@ -331,14 +333,14 @@ class TableDraft:
         key, label_of = key_name(self.table.name, before), self.table.sql.index_label
         if before.primary_key and name.text == label_of(key):
             self.change(primary_key=())
-            self.label_index(key, key)
+            self.sql = self.sql.without_index(key)
             self._relations.discard(name.text)
         if found := [each for each in self.table.indexes if each.unique and label_of(each.name) == name.text]:
             self.drop_index(found[0].name)
         elif self.declared == before and not is_optional:
             message = f'constraint "{name.text}" of relation "{self.label}" does not exist'
             raise Invalid("42704", message, name.at)
-        self.declared = pruned(self.declared)
+        self.declared, self.sql = pruned(self.declared), self.sql.pruned(self.declared)
 
     # The result.
 
@@ -378,51 +380,56 @@ class TableDraft:
 
     def alteration(self) -> list[Step]:
         self._name_sequences()
-        name, before = self.table.name, self.table.declaration
-        added = [each for each in self.declared.fields if each.name not in self._former_columns()]
-        steps: list[Step] = []
-        sql = None if self.sql == self.table.sql else self.sql
-        if self.declared != (before or Declaration()) or self.write_once is not None or sql is not None:
-            unnoted = self._note_dropped()
-            tested = _tested(self.declared, added, unnoted)
-            self._check(self.declared)
-            self._check(tested, is_stored=False)
-            after = None if self.declared == Declaration() else self.declared
-            step = Redeclare(name, before, after, after and tested, self.write_once)
-            steps.append(replace(step, sql=sql, replaced_sql=self.table.entry.sql))
-        steps += [DropIndex(name, each) for each in dict.fromkeys(self._dropped)]
-        steps += [*self._created, *self._restarts]
         ended = [*self._dropped, *[each.name for each in self._created]]
-        noted = _noted(pruned(self.declared, ended), "unique", self._unique)
-        if noted != self.declared:
-            self._check(noted)
-            steps.append(Redeclare(name, self.declared, noted, noted))
+        self.declared = _noted(pruned(self.declared, ended), "unique", self._unique)
+        steps: list[Step] = [DropIndex(self.table.name, each) for each in dict.fromkeys(self._dropped)]
+        if (self.declared, self.sql, self.write_once) != (self._before, self.table.sql, None):
+            steps += self._redeclarations()
+        return [*steps, *self._created, *self._restarts]
+
+    def _redeclarations(self) -> list[Step]:
+        """The steps that change the table's entry, and that give existing rows the values of new columns."""
+        table, names = self.table, {each.name for each in self.declared.fields}
+        added = [each for each in self._added if each.name in names]
+        defaulted = [each for each in added if gives_value(each)]
+        lost = [each for each in self._former_columns() if each not in names]
+        steps: list[Step] = []
+        if table.is_unused and (defaulted or lost):
+            steps, defaulted, lost = [Unused(table.name)], [], []
+        rewritten = [each for each in defaulted if is_volatile(each)]
+        initial = tuple([each for each in defaulted if each not in rewritten])
+        # The notes of earlier drops may have gone with the column that had them.
+        lost += sorted(dropped_columns(table.declaration) - dropped_columns(self.declared))
+        self.sql = replace(self.sql, dropped=tuple(dict.fromkeys([*self.sql.dropped, *lost])))
+        for each in initial:
+            self.sql = self.sql.with_column(each.name, initial=UNEVALUATED)
+        self.sql = self.sql.pruned(self.declared)
+        self._check(self.declared)
+        final = self._redeclaration(self.declared)
+        first = (
+            self._redeclaration(before_rewrite(self.declared, self._before, rewritten))
+            if rewritten
+            else final
+        )
+        steps.append(replace(first, added=tuple([each.name for each in added]), defaults=initial))
+        if rewritten:
+            steps += [
+                rewrite(table, self.sql, rewritten),
+                replace(final, before=first.after, replaced_sql=first.sql),
+            ]
         return steps
 
-    def _note_dropped(self) -> list[Field]:
-        """Note the dropped columns, so that writes remove their values. Return those that found no room."""
-        before = self.table.declaration or Declaration()
-        former = {name: Field("STRING", name) for name in sorted(dropped_columns(before))}
-        former |= {each.name: each for each in before.fields}
-        others = [each.declaration for each in self._tables.values() if each is not self.table]
-        is_referenced = any(
-            each.table == self.table.name for other in others for each in references_of(other)
-        )
-        self.declared = with_dropped(pruned(self.declared), former, keeps_key=is_referenced)
-        if self.declared.closed:  # It refuses the values of undeclared fields anyway.
-            return []
-        known = dropped_columns(self.declared) | {each.name for each in self.declared.fields}
-        return [
-            replace(each, not_null=False, default="") for each in former.values() if each.name not in known
-        ]
+    def _redeclaration(self, declared: Declaration) -> Redeclare:
+        stored, sql = split_not_nulls(declared, self.sql)
+        after, entry = None if stored == Declaration() else stored, self.table.entry
+        step = Redeclare(entry.name, entry.declaration, after, after, self.write_once)
+        return step if sql == self.table.sql else replace(step, sql=sql, replaced_sql=entry.sql)
 
-    def _check(self, declaration: Declaration, *, is_stored: bool = True) -> None:
-        """Raises Invalid. Only a schema that will be stored must fit the foreign keys of other tables."""
+    def _check(self, declaration: Declaration) -> None:
         entries = [each.entry for each in self._tables.values()]
         try:
             rules_of(declaration)
-            if is_stored:
-                References(entries, is_whole=False).check_entry(replace(self.entry, declaration=declaration))
+            References(entries, is_whole=False).check_entry(replace(self.entry, declaration=declaration))
         except RuleBroken as error:
             raise Invalid(NOT_SUPPORTED, str(error)) from None
 
@@ -458,16 +465,3 @@ def _checked(field: Field, at: int) -> Field:
     except Invalid as error:
         raise Invalid(error.sqlstate, str(error), at) from None
     return field
-
-
-def _tested(declared: Declaration, added: Sequence[Field], unnoted: Sequence[Field]) -> Declaration:
-    """The schema that existing documents must satisfy before columns are added.
-
-    No document may already have a value in a new column. A new column with a default needs an empty table,
-    unless the gateway fills it. No document may have a value in an `unnoted` dropped column.
-    """
-    filled = columns_being_filled(declared)
-    if any(each.plain_default and each.name not in filled for each in added):
-        return without_documents(EMPTY, added[0])
-    absent = [without_values(rule, each) for rule, each in ((ABSENT, added), (UNNOTED, unnoted)) if each]
-    return replace(declared, fields=(*declared.fields, *unnoted), checks=(*absent, *declared.checks))

@@ -11,6 +11,7 @@ from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
 from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration
+from stele.rules.initial_values import initials_among
 from stele.rules.sql import NO_SQL, Sql
 from stele.rules.table import TableEntry
 
@@ -103,6 +104,14 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     @property
     def readable_indexes(self) -> tuple[Index, ...]:
         return tuple([each for each in self.indexes if not each.is_pending])
+
+    @property
+    def indexes_of_stored(self) -> tuple[Index, ...]:
+        """The indexes that PartiQL can read. It sees stored documents, without initial values."""
+        return tuple([each for each in self.readable_indexes if not self.has_initials_in(each.fields)])
+
+    def has_initials_in(self, fields: Sequence[str]) -> bool:
+        return bool(initials_among(self.entry.sql, (path_of(each)[0] for each in fields)))
 
     @property
     def is_dropped(self) -> bool:
