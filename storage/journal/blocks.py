@@ -15,7 +15,7 @@ from storage import keys, rows
 from storage.database.disk import Disk
 from storage.errors import BlockUnknown, InvariantBroken
 from storage.journal.erased_counts import erased_sides
-from storage.ledger_state import CATALOGUE_TABLE, LedgerState, stored_block, stored_blocks
+from storage.ledger_state import LedgerState, stored_block, stored_blocks
 from storage.scans import LEAF_MAX, revision_of
 from storage.view import Revision
 
@@ -257,12 +257,6 @@ class Journal:
         while seq and (before := self.block(seq - 1).commit()).tx == own.tx and before.at == own.at:
             seq -= 1
         return seq
-
-    def written_leaves(self, seq: int) -> list[Leaf]:
-        """The leaves of the documents in users' tables, of the transaction whose last block is `seq`."""
-        blocks = map(self.block, range(self.run_start(seq), seq + 1))
-        leaves = (each for block in blocks for each in self.own_leaves(block))
-        return [each for each in leaves if table_name(each.table) != CATALOGUE_TABLE]
 
     def is_past(self, at: int, latest: int) -> bool:
         """Whether no later block can get a time at or below `at`: what was committed by then is final.
