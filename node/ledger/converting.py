@@ -9,11 +9,10 @@ from functools import partial
 from msgspec.structs import replace
 
 from node.ledger.committer import CommandTooLarge
-from node.ledger.dropped_columns import DroppedValueSigned, removing, repeated, stale_values, without_fields
+from node.ledger.dropped_columns import removing_stale_values
 from node.ledger.transaction_size import check_size
 from stele.rules.conversion import stored_payload
-from stele.rules.declaration import Declaration, quoted
-from stele.rules.redeclaration import dropped_columns
+from stele.rules.declaration import Declaration
 from storage.commands import (
     Command,
     CreateDeclaredTable,
@@ -88,39 +87,13 @@ class Converting:
         return self._written(replace(command, steps=tuple(steps)), declared)
 
     def _written(self, command: Transact, declared: Declared) -> Transact:
-        return self._transaction(self._without_dropped(command, declared), declared)
-
-    def _without_dropped(self, command: Transact, declared: Declared) -> Transact:
-        tables = {each.table for each in command.operations}
-        if not any(dropped_columns(declared(each)) for each in tables):
-            return command
-        operations = [*command.operations]
-        stale = [
-            stale_values(self.store, command.ledger, each.table, each.key, declaration)
-            if (declaration := declared(each.table))
-            else {}
-            for each in operations
-        ]
-        # A row with a new key is a delete and a put.
-        deleted = [
-            (each.table, values)
-            for each, values in zip(operations, stale, strict=True)
-            if values and each.op == "delete"
-        ]
-        for index, each in enumerate(operations):
-            if each.op == "update":
-                operations[index] = removing(each, stale[index])
-            elif each.op == "put":
-                moved = [values for table, values in deleted if table == each.table]
-                found = repeated(each.payload, [stale[index], *moved])
-                if not (command.signed and command.signed[index]):
-                    operations[index] = replace(each, payload=without_fields(each.payload, found))
-                elif names := [quoted(name) for name, value in found.items() if value is not None]:
-                    raise DroppedValueSigned(
-                        f"the signed document {each.key!r} of table {each.table!r} has values of dropped "
-                        f"columns: leave out {', '.join(names)}, in a statement with UPDATE … REMOVE"
-                    )
-        return replace(command, operations=tuple(operations))
+        if any(each.op == "update" for each in command.operations):
+            operations = [
+                removing_stale_values(self.store, command.ledger, each) if each.op == "update" else each
+                for each in command.operations
+            ]
+            command = replace(command, operations=tuple(operations))
+        return self._transaction(command, declared)
 
     def _transaction(self, command: Transact, declared: Declared) -> Transact:
         changed: dict[int, Operation] = {}

@@ -18,7 +18,6 @@ from typing import Literal, NamedTuple
 from node import limits
 from node.ledger.buffered_writes import BufferedWrites
 from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
-from node.ledger.dropped_columns import without_fields
 from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, SurveyedValues
 from node.ledger.pending import Definition, Pending, PendingView, Writes, Written
 from node.ledger.read_set import ReadSet, TransactionTooLarge
@@ -32,7 +31,6 @@ from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
-from stele.rules.redeclaration import dropped_columns
 from stele.rules.table import IndexDefinition
 from stele.rules.writes import check_revision
 from storage.commands import Operation, SignedOperation, Transact
@@ -635,8 +633,7 @@ class Transaction:
             found, payload = after.get(table, key), self._writes.payloads(table)[key]
             if found is None or (found.op == "put") != (payload is not None):
                 return False
-            dropped = dropped_columns(self._declarations.get(table))  # The commit may have removed them.
-            if payload and without_fields(payload, dropped) != without_fields(found.payload, dropped):
+            if payload and payload != found.payload:
                 return False
         return True
 

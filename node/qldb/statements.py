@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from functools import partial
 
 from msgspec.structs import replace
 
 from node import limits
 from node.access.roles import Principal, require
-from node.ledger.dropped_columns import repeated, stale_values, without_fields
 from node.ledger.transaction import Transaction
 from node.qldb.conversions import Conversions
 from node.qldb.errors import QldbError
@@ -18,8 +16,8 @@ from node.qldb.properties import TAGS_MAX
 from node.qldb.reads import DriverReads
 from node.qldb.sessions import Definition, Open, Redaction
 from node.qldb.strand import Strands
-from node.query.ion_codec import IonCodec, row_of
-from node.query.messages import Answer, StatementRequest, Write
+from node.query.ion_codec import row_of
+from node.query.messages import Answer, StatementRequest
 from node.query.qldb_blocks import MakeInformation, Written, parameter
 from node.service.schema.changes import changed_table, command_of
 from node.service.schema.steps import check_name
@@ -165,21 +163,13 @@ class DriverStatements:
                 transaction.create_table(found.schema_change.table)
             return [row], 1
         place = len(open_.statements) - 1
-        for each in map(partial(self._without_dropped, transaction.view.ledger), found.writes):
+        for each in found.writes:
             transaction.write(each.table, each.key, each.document)
             writers = open_.writers.setdefault((each.table, each.key), [])
             if place not in writers:
                 writers.append(place)
             open_.hashes[each.table, each.key] = each.hash
         return found.lines.splitlines(), found.documents_read
-
-    def _without_dropped(self, ledger: str, write: Write) -> Write:
-        """Remove the values of dropped columns. The commit would do so after the revision has its hash."""
-        stale = stale_values(self.views.store, ledger, write.table, write.key)
-        if write.document is None or not (found := repeated(write.document, [stale])):
-            return write
-        document = without_fields(write.document, found)
-        return Write(write.table, write.key, document, IonCodec().hash({}, document))
 
     async def information(
         self, sender: Sender, transaction: Transaction, open_: Open, command: commands.Transact

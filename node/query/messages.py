@@ -148,15 +148,15 @@ class Lacks(msgspec.Struct, frozen=True, tag=True):
 class Write(msgspec.Struct, frozen=True):
     """A change of a document.
 
-    `document` is canonical JSON, or None to delete it. `hash` comes from the codec. `dropped` has the dropped
-    columns to which the statement itself gives a value.
+    `document` is canonical JSON, or None to delete it. `hash` comes from the codec. `undeclared` has the
+    undeclared fields to which the statement itself gives a value.
     """
 
     table: str
     key: str
     document: bytes | None
     hash: bytes = b""
-    dropped: tuple[str, ...] = ()
+    undeclared: tuple[str, ...] = ()
 
 
 class Answer(msgspec.Struct, frozen=True, tag=True):

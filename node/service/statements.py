@@ -17,9 +17,10 @@ from msgspec.structs import replace
 from node import limits
 from node.access.roles import Principal, require
 from node.ledger.committer import Submit
-from node.ledger.dropped_columns import repeated, stale_values
+from node.ledger.dropped_columns import without_stale_values
 from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
+from node.query.execution import codec_named
 from node.query.messages import Answer, StatementRequest, Write
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import AllTables, QueryWorkers, TakeRows
@@ -331,22 +332,13 @@ class Statements:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         if reads.transaction is not None:
             _check_keys_free(reads.transaction, found.writes)
-            self._check_dropped(reads.view.ledger, found.writes)
+            if found.writes:
+                hash_of = partial(codec_named(ask.codec).hash, {})
+                writes = without_stale_values(self.views.store, reads.transaction, found.writes, hash_of)
+                found = replace(found, writes=writes)
             if not found.writes and reads.transaction.replayed_seq is None:
                 self._check_live(reads, ask)
         return found
-
-    def _check_dropped(self, ledger: str, writes: Iterable[Write]) -> None:
-        """Raise Problem if a statement sets a dropped column's old value, which the commit would remove."""
-        for each in writes:
-            if each.dropped and each.document is not None:
-                stale = stale_values(self.views.store, ledger, each.table, each.key)
-                if names := sorted(repeated(each.document, [stale]).keys() & each.dropped):
-                    raise Problem(
-                        "query-invalid",
-                        f"field {names[0]!r} of document {each.key!r} would not be stored, because it has "
-                        "the value of a dropped column: leave it out, or first commit UPDATE … REMOVE",
-                    )
 
     def _check_live(self, reads: StatementReads, ask: StatementRequest) -> None:
         """Refuse a writing statement if the ledger has moved to another cluster or is being imported.

@@ -46,29 +46,30 @@ def dropped(sql, ledger):
 
 
 @pytest.mark.usefixtures("dropped")
-def test_a_later_revision_lacks_a_dropped_column(sql, ledger, signed):
-    def read_and_put(transaction):
-        transaction.put("t", "7", transaction.get("t", "7").data | {"n": 1})
-
+def test_an_update_removes_the_value_of_a_dropped_column(sql, ledger):
     sql("UPDATE t SET n = 1 WHERE id = 1")
     sql("INSERT INTO t VALUES (2, 1) ON CONFLICT (id) DO UPDATE SET n = 1")
     sql("UPDATE t SET id = 9, n = 1 WHERE id = 3")
     ledger.query("UPDATE t SET n = 1 WHERE id = 4")
     ledger.update("t", "5", add={"n": 1})
-    ledger.put("t", "6", ledger.get("t", "6").data | {"n": 1})
+    ledger.query("INSERT INTO t {'id': 6, 'n': 1} ON CONFLICT DO UPDATE EXCLUDED")
     for _ in range(2):
-        ledger.transact(read_and_put, idempotency_key="once")
-    with pytest.raises(SteleError, match="REMOVE"):
-        signed.query("UPDATE t SET n = 1 WHERE id = 8")
-    signed.query("UPDATE t SET n = 1 REMOVE ssn REMOVE lost WHERE id = 8")
+        ledger.query("UPDATE t SET n = 1 WHERE id > 6 AND id < 9", idempotency_key="once")
     assert [each.data for each in ledger.scan("t")] == [
         {"id": each, "n": 1, "free": 1} for each in (1, 2, 4, 5, 6, 7, 8, 9)
     ]
-    sql("ALTER TABLE t ADD COLUMN ssn text")
-    sql("UPDATE t SET ssn = 'new'")
-    ledger.query("ALTER TABLE t DROP ssn")  # PartiQL drops only the declaration.
-    sql("UPDATE t SET n = 2")
-    assert ledger.get("t", "1").data["ssn"] == "new"
+
+
+@pytest.mark.usefixtures("dropped")
+def test_a_put_stores_all_that_it_sends_and_a_new_column_never_shows_it(sql, ledger, signed):
+    for key, writer in (("1", ledger), ("2", signed)):
+        sent = ledger.get("t", key).data | {"n": 1}
+        writer.put("t", key, sent)
+        assert ledger.get("t", key).data == sent
+    sql("ALTER TABLE t ADD COLUMN ssn text, ADD COLUMN lost int NOT NULL DEFAULT 7")
+    assert sql("SELECT DISTINCT ssn, lost FROM t").fetchall() == [(None, 7)]
+    sql("ALTER TABLE t DROP COLUMN lost, ADD COLUMN lost text")
+    assert sql("SELECT DISTINCT lost FROM t").fetchall() == [(None,)]
 
 
 @pytest.mark.usefixtures("dropped")
@@ -86,19 +87,15 @@ def test_a_new_value_under_the_name_of_a_dropped_column_stays(sql, ledger):
     [
         "UPDATE t SET n = 1, ssn = 'secret' WHERE id = 1",
         "UPDATE t AS x SET x['ssn'] = 'secret' WHERE id = 1",
+        "UPDATE t AS x SET x = {'id': 1, 'ssn': 'secret'} WHERE id = 1",
         "INSERT INTO t {'id': 1, 'ssn': 'secret'} ON CONFLICT DO UPDATE EXCLUDED",
         "INSERT INTO t {'id': 1, 'ssn': 'secret'} ON CONFLICT DO REPLACE EXCLUDED",
     ],
 )
-def test_a_statement_that_sets_the_old_value_of_a_dropped_column_is_refused(ledger, statement):
-    before = ledger.get("t", "1")
-    with pytest.raises(SteleError, match=r"'ssn'.*REMOVE"):
-        ledger.query(statement)
-    assert ledger.get("t", "1") == before
-    ledger.query("UPDATE t REMOVE ssn WHERE id = 1")
-    for _ in range(2):
-        ledger.query(statement)
-        assert ledger.get("t", "1").data["ssn"] == "secret"
+def test_a_statement_stores_the_old_value_of_a_dropped_column_if_it_sets_it(ledger, statement):
+    ledger.query(statement)
+    assert ledger.get("t", "1").data["ssn"] == "secret"
+    assert "lost" not in ledger.get("t", "1").data
 
 
 @pytest.mark.usefixtures("dropped")
@@ -110,23 +107,13 @@ def test_an_update_or_another_type_keeps_a_value_like_the_old_one(ledger):
 
 
 def test_a_table_with_a_foreign_key_to_it_drops_columns(sql, ledger):
-    for table in ("free", "t"):
-        sql(f"CREATE TABLE {table} (id int PRIMARY KEY, a text, b int)")
-        sql(f"INSERT INTO {table} VALUES (1, 'secret', 2), (2, 'secret', 2)")  # noqa: S608
+    sql("CREATE TABLE t (id int PRIMARY KEY, a text, b int)")
+    sql("INSERT INTO t VALUES (1, 'secret', 2)")
     sql("CREATE TABLE r (t int REFERENCES t)")
-    sql("ALTER TABLE t DROP a")
-    with pytest.raises(psycopg.errors.FeatureNotSupported):  # Only its key could note the dropped columns.
-        sql("ALTER TABLE t DROP b")
-    sql("UPDATE t SET b = NULL")
-    assert ledger.get("t", "1").data == {"id": 1, "b": None}
-    sql("ALTER TABLE t DROP b")
-
-    sql("ALTER TABLE free DROP a, DROP b")
-    sql("ALTER TABLE r ADD free int REFERENCES free")
-    sql("ALTER TABLE free ADD n int")
-    sql("UPDATE free SET n = 1")
-    assert ledger.get("free", "1").data == {"id": 1, "n": 1}
-    sql("ALTER TABLE free ADD a text")
+    sql("ALTER TABLE t DROP a, DROP b")
+    sql("ALTER TABLE t ADD n int")
+    sql("UPDATE t SET n = 1")
+    assert ledger.get("t", "1").data == {"id": 1, "n": 1}
 
 
 def test_partiql_inserts_the_defaults(sql, ledger, signed):
@@ -153,8 +140,6 @@ def test_qldbs_drivers_get_defaults_and_valid_hashes_without_dropped_columns(nod
     define(node, ledger.name, "CREATE TABLE t (n int, ssn text, fee numeric(5, 2) DEFAULT 1.5)")
     ledger.run("INSERT INTO t {'n': 1, 'ssn': 'secret'}")
     define(node, ledger.name, "ALTER TABLE t DROP COLUMN ssn")
-    with pytest.raises(Exception, match=r"BadRequest.*dropped column"):
-        ledger.run("UPDATE t SET ssn = 'secret'")
     ledger.run("UPDATE t SET n = 2")
     block = ledger.qldb.get_block(Name=ledger.name, BlockAddress={"IonText": ledger.digest()[1]})
     check_block(read_text(block["Block"]["IonText"]))

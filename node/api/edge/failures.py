@@ -20,7 +20,6 @@ from node.access.deletions import MembersBehind
 from node.access.erasure_switch import ErasureNotAllowed
 from node.access.registry import AccessRefused
 from node.ledger.committer import CommandTooLarge, CommitUnknown, Overloaded, PredecessorFailed, ShuttingDown
-from node.ledger.dropped_columns import DroppedValueSigned
 from node.ledger.past import NotPast, TimeAhead
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.reads import NotCaughtUp
@@ -62,7 +61,6 @@ _SLUGS: dict[type[Exception], str] = {
     QuotaExceeded: "quota-exceeded",
     UpgradeIncomplete: "upgrade-incomplete",
     ApproversRefused: "rule-refused",
-    DroppedValueSigned: "rule-refused",
     ErasureNotAllowed: "erasure-not-allowed",
     MembersBehind: "member-not-caught-up",
     LogKeyMissing: "log-key-missing",

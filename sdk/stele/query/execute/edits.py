@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from itertools import groupby
 
@@ -96,17 +96,18 @@ class Editor:
 
         return checked
 
-    def assigned(
-        self, node: Update, scope: Scope, slot: int, names: Collection[str]
-    ) -> Callable[[Row], tuple[str, ...]]:
-        """Compile a function from a row to those fields among `names` that SET names in its document."""
-        if not names:
-            return lambda row: ()
+    def assigned(self, node: Update, scope: Scope, slot: int) -> Callable[[Row, Value], Iterator[Value]]:
+        """Compile a function from a row and its new document to the top-level fields that SET gives."""
         paths = [self._places(each.target, scope) for each in node.edits if isinstance(each, Assign)]
-        firsts = [path[0][0] for path in paths if path]
-        return lambda row: tuple(
-            [name for first in firsts if (name := plain(first(plain(row[slot]), row))) in names]
-        )
+
+        def names(row: Row, document: Value) -> Iterator[Value]:
+            for path in paths:
+                if path:
+                    yield plain(path[0][0](plain(row[slot]), row))
+                elif isinstance(whole := plain(document), dict):
+                    yield from whole
+
+        return names
 
     def _is_fixed(self, edit: Assign, scope: Scope) -> bool:
         """Whether an edit sets the same field for all elements of a nested collection."""

@@ -39,21 +39,20 @@ from stele.query.values.model import MISSING, Exact, Value, as_whole, kind_of, p
 from stele.query.values.names import COMMITTED
 from stele.query.values.order import order_key
 from stele.rules.declaration import Field, folded, quoted
-from stele.rules.redeclaration import dropped_columns
 
 
 class Change(NamedTuple):
     """One write that a statement makes. `document` is the new content, or MISSING for a deletion.
 
     `key` is None if a new document has no key yet. `returned` holds the RETURNING row, if any.
-    `dropped` has the dropped columns to which the statement itself gives a value.
+    `undeclared` has the fields that a declared table lacks, and to which the statement itself gives a value.
     """
 
     table: str
     key: str | None
     document: Value
     returned: tuple[Value, ...] = ()
-    dropped: tuple[str, ...] = ()
+    undeclared: tuple[str, ...] = ()
 
 
 Changes = Callable[[Row], Iterator[Change]]
@@ -259,15 +258,23 @@ class ChangeCompiler:
                 "ON CONFLICT DO NOTHING, REPLACE EXCLUDED or UPDATE EXCLUDED"
             )
             raise KeyExists(message, self.binder.text, (node.key or node).at)
-        dropped = tuple(dropped_columns(self.binder.declarations.get(table)).intersection(plain(document)))
+        undeclared = self._undeclared(table)(plain(document))
         if existing and node.on_conflict == "UPDATE":
             if Exact in (type(existing[0]), type(document)):
                 raise self._failed(
                     "a document with annotations or repeated names only changes as a whole", node
                 )
-            yield Change(table, key, {**existing[0], **document}, dropped=dropped)
+            yield Change(table, key, {**existing[0], **document}, undeclared=undeclared)
         elif not existing or node.on_conflict != "NOTHING":
-            yield Change(table, key, self._completed(document, defaulted, row, node), dropped=dropped)
+            yield Change(table, key, self._completed(document, defaulted, row, node), undeclared=undeclared)
+
+    def _undeclared(self, table: str) -> Callable[[Iterable[Value]], tuple[str, ...]]:
+        """Return a function that keeps those names which a table with declared fields lacks."""
+        declaration = self.binder.declarations.get(table)
+        known = {each.name for each in declaration.fields} if declaration else set()
+        return lambda names: tuple(
+            [each for each in names if type(each) is str and each not in known] if known else ()
+        )
 
     def _completed(self, document: Value, defaulted: Sequence[Field], row: Row, node: Insert) -> Value:
         """A new document with the defaults of those fields in `defaulted` that it lacks."""
@@ -302,8 +309,7 @@ class ChangeCompiler:
     def _update(self, node: Update, scope: Scope) -> Changes:
         table, rows, inner, editor = self._matching(node, scope)
         edited = editor.compile(node, inner, scope.width)
-        dropped = dropped_columns(self.binder.declarations.get(table))
-        assigned = editor.assigned(node, inner, scope.width, dropped)
+        assigned, undeclared = editor.assigned(node, inner, scope.width), self._undeclared(table)
         slot, key = scope.width, scope.width + 1
         returned = self._returned(node, inner, slot, node.source.key)
 
@@ -311,7 +317,8 @@ class ChangeCompiler:
             # The join with nested collections or other tables yields several rows per document.
             for name, found in groupby(rows(row), itemgetter(key)):
                 elements = [*found]
-                change = Change(table, name, edited(name, elements), (), assigned(elements[0]))
+                document = edited(name, elements)
+                change = Change(table, name, document, (), undeclared(assigned(elements[0], document)))
                 yield returned(elements[0], elements[0][slot], change)
 
         return changes
