@@ -225,7 +225,7 @@ def test_a_rollback_does_not_deny_a_part_whose_outcome_is_unknown(client, monkey
     client.query(IN_PARTS)
     client.query("BEGIN; INSERT INTO t VALUES (1)")
     monkeypatch.setattr(PostgresTransaction, "commit", lost)
-    assert errors(client.query("CREATE TABLE u (id int)")) == ["08007"]
+    assert errors(client.query("INSERT INTO t SELECT n FROM generate_series(2, 10002) n")) == ["08007"]
     assert errors(client.query("ROLLBACK")) == ["08007"]
 
 

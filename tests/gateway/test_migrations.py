@@ -1,4 +1,4 @@
-"""With stele.commit_in_parts, everyday migrations give PostgreSQL's result, or change nothing."""
+"""Everyday migrations give PostgreSQL's result, or change nothing."""
 
 # ruff: noqa: S608
 

@@ -5,7 +5,8 @@ from dataclasses import replace
 import psycopg
 import pytest
 
-from stele.gateway.parts import PART_ROWS_MAX, TRANSACTION_ROWS_MAX
+from stele.format.limits import TRANSACTION_ROWS_MAX
+from stele.gateway.parts import PART_ROWS_MAX
 from stele.gateway.transactions import Transactions
 from tests.gateway.conftest import running_gateway
 from tests.gateway.test_connections import in_thread
@@ -47,8 +48,6 @@ def values(first, last):
 
 def test_without_the_setting_nothing_is_committed_and_the_refusal_names_it(other):
     for sqlstate, statements in (
-        ("25001", f"{values(1, 1)}; CREATE TABLE u (id int)"),
-        ("25001", f"BEGIN; CREATE TABLE u (id int); {values(1, 1)}"),
         ("54000", f"{values(1, 1)}; {values(2, FULL + 1)}"),
         ("54000", values(1, FULL + 1)),
     ):
@@ -57,23 +56,29 @@ def test_without_the_setting_nothing_is_committed_and_the_refusal_names_it(other
         assert (found, SETTING in message, count(other)) == (sqlstate, True, 0)
 
 
-def test_a_definition_commits_what_came_before_it(parts, other):
+def commit_a_part(parts):
+    """Exceed a transaction's size, so that the gateway commits the transaction so far."""
+    parts.execute(FILL, (800_000, -3, -1))
+    parts.execute(FILL, (800_000, -6, -4))
+
+
+def test_a_definition_commits_no_part(parts, other):
+    parts.execute(f"{values(1, 2)}; ALTER TABLE t ADD COLUMN w int; INSERT INTO t (id, w) VALUES (3, 3)")  # noqa: S608
+    parts.rollback()
+    assert [each.name for each in other.execute("TABLE t").description] == ["id", "v"]
+    assert count(other) == 0
+
+
+def test_a_rollback_after_a_part_says_what_stays(parts):
     notices = []
     parts.add_notice_handler(lambda notice: notices.append(notice.message_primary))
-    parts.execute(values(1, 2))
-    parts.execute("ALTER TABLE t ADD COLUMN w int")
-    parts.execute("INSERT INTO t (id, w) VALUES (3, 3)")
-    assert (count(parts), count(other), len(notices)) == (3, 2, 2)
+    parts.execute("CREATE TABLE u (id int)")
+    commit_a_part(parts)
+    assert parts.execute("SELECT to_regclass('u')::text").fetchone() == ("u",)
     sqlstate, message = failure(parts.rollback)
-    assert (sqlstate, "(2 rows inserted, 1 ALTER TABLE)" in message, count(parts)) == ("25000", True, 2)
+    assert (sqlstate, "(1 CREATE TABLE, 3 rows inserted)" in message) == ("25000", True)
+    assert (count(parts), len(notices)) == (3, 1)
     parts.rollback()
-
-
-def test_a_wrong_definition_commits_nothing(parts, other):
-    parts.execute(values(1, 2))
-    assert failure(parts.execute, "ALTER TABLE nothing ADD COLUMN w int")[0] == "42P01"
-    parts.rollback()
-    assert count(other) == 0
 
 
 @pytest.mark.parametrize(("rows", "length"), [(FULL // 2 + 1, 1), (3, 800_000)], ids=["rows", "bytes"])
@@ -124,21 +129,23 @@ def test_an_insert_after_a_full_part_uses_up_no_identity_numbers(parts):
 
 
 def test_a_conflict_after_a_part_is_not_safe_to_retry(parts, other):
-    parts.execute("CREATE TABLE u (id int)")
+    other.execute("CREATE TABLE u (id int)")
+    commit_a_part(parts)
     parts.execute("INSERT INTO u SELECT count(*) FROM t")
     other.execute(values(1, 1))
     sqlstate, message = failure(parts.commit)
-    assert (sqlstate, "(1 CREATE TABLE)" in message) == ("25000", True)
+    assert (sqlstate, "(3 rows inserted)" in message) == ("25000", True)
     assert "stay committed" not in failure(parts.execute, "SELECT nothing")[1]
 
 
 def test_a_savepoint_neither_undoes_a_part_nor_revives_a_lost_one(parts, other):
     parts.execute("SAVEPOINT a; CREATE TABLE u (id int)")
+    commit_a_part(parts)
     assert failure(parts.execute, "ROLLBACK TO a")[0] == "0A000"
     failure(parts.rollback)
     parts.execute("INSERT INTO u SELECT count(*) FROM t; SAVEPOINT b")
     other.execute(values(1, 1))
-    assert failure(parts.execute, "CREATE TABLE v (id int)")[0] == "40001"
+    assert failure(parts.execute, FILL, (800_000, 2, 8))[0] == "40001"
     assert failure(parts.execute, "ROLLBACK TO b")[0] == failure(parts.commit)[0] == "0A000"
 
 
@@ -194,5 +201,5 @@ def test_a_gateway_can_give_the_setting_to_all_connections(database):
         running_gateway(database.endpoint, "--commit-in-parts") as gateway,
         psycopg.connect(gateway.database(database.name).dsn) as connection,
     ):
-        connection.execute(f"SET {SETTING} = off; RESET ALL; CREATE TABLE t (id int, v text); {values(1, 1)}")
-        assert count(connection) == 1
+        connection.execute(f"SET {SETTING} = off; RESET ALL")
+        assert connection.execute(f"SHOW {SETTING}").fetchone() == ("on",)

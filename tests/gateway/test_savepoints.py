@@ -96,7 +96,7 @@ def test_a_rollback_frees_the_limits_of_the_transaction(client):
     assert len(ids(client)) == 10_000
 
 
-def test_a_rollback_drops_a_waiting_definition(client):
+def test_a_rollback_undoes_a_definition(client):
     assert not errors(
         client.query("BEGIN; SAVEPOINT a; DROP TABLE t; ROLLBACK TO a; INSERT INTO t VALUES (1)")
     )
@@ -133,20 +133,23 @@ def test_a_refused_savepoint_fails_the_commit_unless_a_rollback_revives_the_tran
         assert (errors(client.query("COMMIT")), ids(client)) == ([] if wanted else ["54000"], wanted)
 
 
+def wide_rows(first):
+    """Two such statements exceed a transaction."""
+    return f"INSERT INTO t SELECT n, repeat('x', 800000) FROM generate_series({first}, {first + 2}) n"  # noqa: S608
+
+
 def test_django_gets_a_refused_rollback_at_its_next_statement(client):
-    begin = f"SET stele.commit_in_parts = on; BEGIN; SAVEPOINT {DJANGOS}; ALTER TABLE t ADD COLUMN w int"
+    begin = f"SET stele.commit_in_parts = on; BEGIN; SAVEPOINT {DJANGOS}; {wide_rows(1)}; {wide_rows(4)}"
     assert not errors(client.query(f"{begin}; ROLLBACK TO {DJANGOS}; RELEASE {DJANGOS}"))
-    assert errors(client.query("INSERT INTO t VALUES (1)")) == errors(client.query("COMMIT")) == ["0A000"]
-    assert ids(client) == []
+    assert errors(client.query("INSERT INTO t VALUES (9)")) == errors(client.query("COMMIT")) == ["0A000"]
+    assert ids(client) == [1, 2, 3]
 
 
 def test_a_savepoint_at_the_start_of_a_part_undoes_its_writes(client):
-    client.query(
-        "SET stele.commit_in_parts = on; BEGIN; INSERT INTO t SELECT n FROM generate_series(1, 9999) n"
-    )
-    client.query("SAVEPOINT a; DELETE FROM t WHERE id = 0; INSERT INTO t VALUES (10000), (10001)")
-    assert not errors(client.query("ROLLBACK TO a; INSERT INTO t VALUES (20000); COMMIT"))
-    assert ids(client) == [*range(1, 10_000), 20_000]
+    client.query(f"SET stele.commit_in_parts = on; BEGIN; {wide_rows(1)}")
+    client.query(f"SAVEPOINT a; DELETE FROM t WHERE id = 0; {wide_rows(4)}")  # noqa: S608
+    assert not errors(client.query("ROLLBACK TO a; INSERT INTO t VALUES (9); COMMIT"))
+    assert ids(client) == [1, 2, 3, 9]
 
 
 @pytest.fixture

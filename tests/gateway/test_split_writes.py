@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import psycopg
 import pytest
 
-from stele.gateway.parts import TRANSACTION_ROWS_MAX
+from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.gateway.split_inserts import InsertText
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 

@@ -5,8 +5,8 @@ A `conversation` handles a connection's messages, `execution` runs its statement
 
 1. The gateway has no rights of its own. Each connection has a client with its user's token, and the nodes
    decide what it may do (`login`).
-2. A transaction is at most one transaction of the ledger, or one CREATE, ALTER or DROP. Only
-   stele.commit_in_parts splits it, and an error then says what is already committed (`parts`).
+2. A transaction is at most one transaction of the ledger, with its definitions. Only stele.commit_in_parts
+   splits it (`splitting`), and an error then says what is already committed (`parts`).
 3. A cancellation or `statement_timeout` never interrupts a commit. If the gateway ends a connection before
    the client has the outcome, it reports the outcome as unknown (`cancellation`, `server`).
 4. A failed transaction commits nothing more, unless a savepoint revives it. If the writes since

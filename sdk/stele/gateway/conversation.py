@@ -190,7 +190,7 @@ class Conversation:
             prepared = self._executor.prepare(each, self._offset)
             if prepared.parameter_oids:
                 raise Refusal("42P02", f"there is no parameter ${len(prepared.parameter_oids)}")
-            portal, is_last = Portal(prepared), number == len(statements)
+            portal, is_last = Portal(prepared, shares_query=len(statements) > 1), number == len(statements)
             try:
                 tag = await self._send_rows(portal, 0, is_last=is_last, is_simple=True)
             finally:
@@ -207,9 +207,13 @@ class Conversation:
             raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
         self._offset, text = statements[0] if statements else (0, "")
         prepared = self._executor.prepare(text, self._offset, message.param_types)
-        if prepared.columns is None and (message.statement or await self._channel.next_kind() != "B"):
+        is_unchecked = prepared.columns is None or prepared.kind is Kind.DEFINITION
+        if is_unchecked and (message.statement or await self._channel.next_kind() != "B"):
             async with self._interruptible():
-                await self._executor.describe(prepared)
+                if prepared.kind is Kind.DEFINITION:  # Its names are resolved only when it runs.
+                    await self._executor.check_syntax(text, self._offset)
+                else:
+                    await self._executor.describe(prepared)
         self._registry.add_statement(message.statement, prepared)
         self._channel.send(pg.ParseComplete())
 

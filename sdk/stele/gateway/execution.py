@@ -24,7 +24,7 @@ from stele.gateway.errors import (
     refusal_of_syntax,
     unsupported,
 )
-from stele.gateway.kinds import Kind, classify
+from stele.gateway.kinds import Kind, classify, concurrent_command
 from stele.gateway.limits import PARAMETERS_MAX
 from stele.gateway.parts import ADVICE
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row, memory_bytes_of
@@ -32,6 +32,7 @@ from stele.gateway.scanning import parameter_count
 from stele.gateway.session import Session
 from stele.gateway.settings import COSIGNED
 from stele.gateway.splitting import SplitWrite
+from stele.gateway.transactions import IN_TRANSACTION
 from stele.query.errors import QueryInvalid
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.statement import locks_table, parse, reads_table
@@ -58,7 +59,7 @@ class Executor:
             self._recognize_command(prepared)
         self.check_runnable(prepared)
         match prepared.kind:
-            case Kind.EMPTY | Kind.COPY | Kind.TRUNCATE:
+            case Kind.EMPTY | Kind.DEFINITION | Kind.COPY | Kind.TRUNCATE:
                 prepared.columns = ()
             case Kind.DECLARE:
                 prepared.of_cursor = cursors.declare_of(
@@ -67,7 +68,7 @@ class Executor:
                 prepared.parameter_oids = prepared.of_cursor.query.parameter_oids
             case Kind.FETCH:
                 prepared.of_cursor = cursors.fetch_of(text)
-            case Kind.DEFINITION | Kind.WRITE | Kind.QUERY:
+            case Kind.WRITE | Kind.QUERY:
                 prepared.is_of_catalogue = is_catalogue_query(text)
         return prepared
 
@@ -129,6 +130,8 @@ class Executor:
             columns = cursor.columns or await self.describe(cursor.statement)
             prepared.columns = columns if prepared.of_cursor.verb == "FETCH" else ()
         elif prepared.columns is None:
+            if self._transactions.has_defined:
+                await cursors.free_transaction(self._session)
             if (answer := await self._of_catalogue(prepared)) is not None:
                 oids, columns = answer.parameter_oids, tuple(answer.columns)
             else:
@@ -268,6 +271,10 @@ class Executor:
 
     async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
         transactions, defines = self._transactions, portal.statement.kind is Kind.DEFINITION
+        if defines and (command := concurrent_command(statement.text)):
+            if transactions.in_block or transactions.has_begun or portal.shares_query:
+                raise Refusal(IN_TRANSACTION, f"{command} cannot run inside a transaction block")
+            is_alone = True
         # Only in a transaction can a write be interrupted with a known outcome.
         if is_alone and (self._settings["statement_timeout"] == "0" or defines):
             if portal.statement.columns:  # After the commit, it is too late to refuse the result.
@@ -277,15 +284,6 @@ class Executor:
             part = await transactions.run_alone(statement)
             portal.is_committed = True
             return part
-        if defines and self._settings.commits_in_parts:
-            await self._transactions.describe(
-                statement
-            )  # A mistake in it must not commit the statements before it.
-            return await transactions.write_part(statement)
-        if defines and transactions.in_block and not transactions.has_begun:
-            described = await self._transactions.describe(statement)
-            transactions.definition = statement
-            return Part((), [], described.command)
         return await transactions.write(statement, is_insert=portal.statement.verb == "INSERT")
 
     def _batch(self, part: Part) -> Batch:
@@ -303,7 +301,10 @@ class Executor:
             return None
         session = self._session
         schemas = search_path.schemas_of(self._settings["search_path"])
-        scope = Scope(session.ledger, session.database, session.user, self._settings.values.current, schemas)
+        if self._transactions.has_defined:
+            await cursors.free_transaction(session)
+        settings, pending = self._settings.values.current, await self._transactions.pending_tables()
+        scope = Scope(session.ledger, session.database, session.user, settings, schemas, pending)
         try:
             if parameters is None:
                 return await self._catalogue.describe(scope, prepared.text, prepared.parameter_oids)

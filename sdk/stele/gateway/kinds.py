@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from enum import Enum, auto
+from itertools import islice
 
-from stele.query.postgres.tokens import may_change
+from stele.query.postgres.tokens import may_change, spans
 from stele.query.syntax.tokens import DEFINING, first_word
 
 
@@ -44,3 +45,10 @@ def classify(text: str) -> tuple[Kind, str]:
     if may_change(text):
         return Kind.DEFINITION if verb in DEFINING else Kind.WRITE, verb
     return Kind.QUERY if text else Kind.EMPTY, verb
+
+
+def concurrent_command(definition: str) -> str:
+    """Return "CREATE INDEX CONCURRENTLY" or "DROP INDEX CONCURRENTLY" if the statement is one, or else ""."""
+    tokens = (definition[at:end].upper() for kind, _, at, end in spans(definition) if kind != "space")
+    words = [each for each in islice(tokens, 4) if each != "UNIQUE"][:3]
+    return " ".join(words) if words[1:] == ["INDEX", "CONCURRENTLY"] else ""

@@ -6,15 +6,14 @@ from collections import Counter
 from dataclasses import dataclass, field, replace
 
 from stele.client.errors import counted
+from stele.format.limits import TRANSACTION_ROWS_ASSURED
 from stele.gateway.errors import Refusal
 from stele.gateway.settings import COMMIT_IN_PARTS
 from stele.wire.postgres import OUTCOME_UNKNOWN, PARTLY_COMMITTED, SERIALIZATION_FAILURE
 
 ADVICE = f"SET {COMMIT_IN_PARTS} = on, which commits in parts"
 FAILED_TRANSACTION = "25P02"
-TRANSACTION_ROWS_MAX = 10_000
-"""The server's limit for a transaction."""
-PART_ROWS_MAX = 1_000
+PART_ROWS_MAX = TRANSACTION_ROWS_ASSURED
 """The most rows in one commit of a split write. Other clients' writes wait while a node applies it."""
 
 _RETRIED = (SERIALIZATION_FAILURE, "57P03")

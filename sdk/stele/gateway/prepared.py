@@ -101,6 +101,8 @@ class Portal:
     rows: deque[Row] = field(default_factory=deque)
     tag: str | None = None
     owes_description: bool = False
+    shares_query: bool = False
+    """Whether it is one of several statements in a simple query."""
     is_committed: bool = False
     """The write is committed, so an error in sending its rows must not pass for a failed write."""
     is_cosigned: bool = False

@@ -13,7 +13,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from stele.client.queries.postgres import Statement
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
 from stele.gateway.limits import SAVEPOINTS_MAX
 from stele.gateway.parts import Tally
@@ -40,7 +39,6 @@ class Savepoint:
     name: str
     writes: int | None
     """The transaction's number of write statements at the savepoint. None if these writes are lost."""
-    definition: Statement | None
     settings: Values
     portals_made: int
     locks_count: int

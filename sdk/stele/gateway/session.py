@@ -10,7 +10,7 @@ from typing import NamedTuple
 from urllib.parse import unquote
 
 from stele.client import Ledger, Unavailable
-from stele.client.schema.effects import entry_of
+from stele.client.schema.labels import as_labelled
 from stele.client.tables.key_values import key_of_values
 from stele.gateway.advisory_locks import AdvisoryLocks
 from stele.gateway.cancellation import Cancellation
@@ -21,6 +21,7 @@ from stele.gateway.settings import Settings
 from stele.gateway.transactions import Transactions
 from stele.query.postgres.key_names import deferred_names, key_name, unique_names
 from stele.rules.keys import key_fields
+from stele.rules.labels import table_labelled
 from stele.wire.ledgers import TableInfo
 
 _PING_TIMEOUT_S = 2.0
@@ -66,15 +67,16 @@ class Session:
                     await self.statements.check_token()
 
     async def tables(self) -> dict[str, TableInfo]:
-        """The active tables, by name."""
-        return {each.name: each for each in await self.ledger.tables() if each.state == "active"}
+        """The active tables as the transaction has defined them. All their names are labels."""
+        pending = await self.transactions.pending_tables()
+        tables = await self.ledger.tables() if pending is None else pending
+        return {each.name: each for each in as_labelled([each for each in tables if each.state == "active"])}
 
     async def table(self, label: str) -> TableInfo:
         """The active table that PostgreSQL's dialect knows by this name. Raises Refusal."""
-        for each in (await self.tables()).values():
-            if entry_of(each).label == label:
-                return each
-        raise Refusal("42P01", f'relation "{label}" does not exist')
+        if (found := (await self.tables()).get(label)) is None:
+            raise Refusal("42P01", f'relation "{label}" does not exist')
+        return found
 
     async def constraints(self) -> dict[str, bool]:
         """Whether each constraint of the ledger's tables is deferred, by name."""
@@ -91,6 +93,8 @@ class Session:
     async def receipt(self, table: str, key: str, version: int | None) -> str:
         if self.transactions.writes:
             raise Refusal(NOT_SUPPORTED, "a receipt shows only what is committed: commit first")
+        active = [each for each in await self.ledger.tables() if each.state == "active"]
+        table = found.name if (found := table_labelled(active, table)) else table
         receipt = (await self.ledger.receipt(table, key, version=version)).decode()
         if "revision" not in json.loads(receipt)["proof"].get("document", ()):
             await self._check_spelling(table, key)

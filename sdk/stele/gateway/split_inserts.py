@@ -19,9 +19,6 @@ from stele.query.postgres.statement import parse
 from stele.query.postgres.tokens import spans
 from stele.query.postgres.write_parser import Insert, OnConflict
 from stele.query.syntax.schema import Index, Table
-from stele.rules.declaration import Declaration
-from stele.rules.labels import with_names
-from stele.rules.sql import NO_SQL
 from stele.wire.ledgers import TableInfo
 
 _QUERIES = ("select", "table", "values", "with")
@@ -85,21 +82,17 @@ def check_keys_differ(upsert: Statement, text: InsertText, rows: Sequence[str], 
     A node sees only one part at a time.
     """
     conflict = cast("OnConflict", text.parsed().on_conflict)
-    entry, sql = entry_of(table), table.sql or NO_SQL
-    columns = [each.text for each in conflict.columns]
     indexes = tuple([Index(each.name, tuple(each.fields), each.unique) for each in table.indexes])
-    for each in uniques_of(Table(entry, indexes)):
-        if conflict.constraint and sql.index_label(each.name) == conflict.constraint.text:
-            columns = [*map(sql.column_label, each.columns)]
-    unique, labels = Unique("", tuple(columns)), {each.name: each.label or each.name for each in sql.columns}
-    labelled = with_names(table.declaration or Declaration(), labels)
+    uniques = uniques_of(Table(entry_of(table), indexes))
+    named = [each for each in uniques if conflict.constraint and each.name == conflict.constraint.text]
+    unique = named[0] if named else Unique("", tuple([each.text for each in conflict.columns]))
     seen: set[object] = set()
     done = 0
     while batch := batch_of(rows[done : done + PART_ROWS_MAX]):
         done += len(batch)
         insert = with_text(upsert, f"{text.head} VALUES {', '.join(batch)}")
         try:
-            proposed = proposed_rows(entry.label, labelled, *insert)
+            proposed = proposed_rows(table.name, table.declaration, *insert)
         except (Failed, Invalid) as error:
             raise Refusal(error.sqlstate, str(error)) from error
         marks = [mark for each in proposed if (mark := mark_of(unique, each)) is not None]

@@ -14,8 +14,9 @@ from dataclasses import dataclass, field
 from stele.client.errors import Invalid, SteleError
 from stele.client.queries.batches import TOO_LARGE, BatchSize, KeyedWrite, literal, not_in_batches
 from stele.client.queries.postgres import Part, Statement
+from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal
-from stele.gateway.parts import PART_ROWS_MAX, TRANSACTION_ROWS_MAX
+from stele.gateway.parts import PART_ROWS_MAX
 from stele.gateway.prepared import Portal, Row, memory_bytes_of
 from stele.gateway.session import Session
 from stele.gateway.split_inserts import InsertText, batch_of, check_keys_differ, with_text

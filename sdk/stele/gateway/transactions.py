@@ -8,26 +8,21 @@ from collections.abc import Callable, Mapping, Sequence
 from pygwire import TransactionStatus
 
 from stele.client.errors import SteleError, TransactionEnded
-from stele.client.queries.postgres import (
-    Part,
-    PostgresStatements,
-    PostgresTransaction,
-    Statement,
-    sqlstate_of,
-)
+from stele.client.queries.postgres import Part, PostgresStatements, PostgresTransaction, Statement
+from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.gateway.advisory_locks import AdvisoryLocks
 from stele.gateway.cancellation import Cancellation
 from stele.gateway.errors import LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal, refusal_of
-from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, TRANSACTION_ROWS_MAX, Tally
+from stele.gateway.parts import ADVICE, FAILED_TRANSACTION, Tally
 from stele.gateway.prepared import StatementRegistry
 from stele.gateway.savepoints import Savepoint, Savepoints, too_many_savepoints
 from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings
 from stele.query.syntax.tokens import DEFINING, first_word
+from stele.wire.ledgers import TableInfo
 from stele.wire.postgres import Description
 
 NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
-DEFINITION_NOT_ALONE = f"CREATE, ALTER and DROP must be alone in a transaction: commit first, or {ADVICE}"
 _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
 
 
@@ -62,8 +57,10 @@ class Transactions:
         self._uncommitted = Tally()
         self.committed = Tally()
         """The writes that stele.commit_in_parts has committed. Kept after a failed commit, for its error."""
-        self.definition: Statement | None = None
-        """A CREATE, ALTER or DROP that waits for the commit, because nodes take none in a transaction."""
+        self.has_defined = False
+        """Whether the open ledger transaction may have definitions, which only it can show."""
+        self._tables: list[TableInfo] | None = None
+        """Its tables, until its next definition or rollback to a savepoint."""
 
     @property
     def in_block(self) -> bool:
@@ -77,11 +74,22 @@ class Transactions:
     @property
     def writes(self) -> int:
         """The number of statements whose writes wait for the commit."""
-        return self._uncommitted.statements + (self.definition is not None)
+        return self._uncommitted.statements
 
     def of_ledger(self) -> PostgresTransaction:
         self._open = self._open or self._statements.begin()
         return self._open
+
+    def _take_open(self) -> PostgresTransaction | None:
+        ended, self._open = self._open, None
+        self.has_defined, self._tables = False, None
+        return ended
+
+    async def pending_tables(self) -> list[TableInfo] | None:
+        """The tables with the transaction's definitions. None if it has none."""
+        if self.has_defined and self._tables is None:
+            self._tables = await self.of_ledger().tables()
+        return self._tables
 
     def check_not_failed(self) -> None:
         if self.status is TransactionStatus.ERROR_TRANSACTION:
@@ -94,8 +102,6 @@ class Transactions:
         """Raise Refusal unless the transaction may still read or write the ledger."""
         if self._not_undone:
             raise _refusal_of_rollback(self._not_undone)
-        if self.definition is not None:
-            raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE)
 
     def check_in_block(self, command: str) -> None:
         if not self.in_block:
@@ -124,9 +130,8 @@ class Transactions:
         self._statements.now_us = None
         values, settings = self._settings.values, self._settings
         await self._registry.close_portals_of_transaction(keeps_held=commit)
-        ended, self._open = self._open, None
+        ended = self._take_open()
         self._savepoints, self._not_undone = Savepoints(), ""
-        definition, self.definition = self.definition, None
         self.status, self._uncommitted = TransactionStatus.IDLE, Tally()
         settings.roll_back(self._settings_before)
         settings.end_transaction(settings.values)
@@ -135,9 +140,6 @@ class Transactions:
             await ended.commit()
         elif ended is not None:
             await ended.abort()
-        elif definition is not None and commit:
-            for warning in (await self.run_alone(definition)).warnings:
-                self._notify("WARNING", "01000", warning)
         await self._locks.release_of_transaction()  # After a failed commit, `fail` does this.
         if failure is not None:
             raise failure
@@ -170,7 +172,8 @@ class Transactions:
 
     async def describe(self, statement: Statement) -> Description:
         text, _, parameter_types, time_zone = statement
-        return await self._statements.describe(text, parameter_types, time_zone=time_zone)
+        source = self.of_ledger() if self.has_defined else self._statements
+        return await source.describe(text, parameter_types, time_zone=time_zone)
 
     async def run_alone(self, write: Statement) -> Part:
         """Commit a statement as a transaction of its own."""
@@ -191,8 +194,6 @@ class Transactions:
         try:
             return await self._write(statement)
         except SteleError as error:
-            if sqlstate_of(error) == IN_TRANSACTION:
-                raise Refusal(IN_TRANSACTION, DEFINITION_NOT_ALONE) from error
             if error.slug != "transaction-too-large" or not had_statements:
                 raise
             if not self._settings.commits_in_parts:
@@ -212,6 +213,8 @@ class Transactions:
         if number is not None:
             self._savepoints.mark(number, self._uncommitted.copy())
         self._uncommitted.note(part.tag or "")
+        if first_word(statement.text) in DEFINING:
+            self.has_defined, self._tables = True, None
         return part
 
     async def write_part(self, statement: Statement) -> Part:
@@ -221,7 +224,7 @@ class Transactions:
             [part] = [each async for each in self._statements.run(statement)]
             written = Tally()
             written.note(part.tag or "")
-            self._note_committed(written, is_notable=first_word(statement.text) in DEFINING)
+            self._note_committed(written)
         return part
 
     async def make_room(self, too_large: SteleError) -> None:
@@ -234,7 +237,7 @@ class Transactions:
     async def commit_part(self) -> None:
         """Commit the transaction so far. For stele.commit_in_parts."""
         await asyncio.sleep(0)  # An interruption that has waited for the last commit gets its turn.
-        ended, self._open = self._open, None
+        ended = self._take_open()
         written, self._uncommitted = self._uncommitted, Tally()
         if ended is None:
             return
@@ -245,11 +248,11 @@ class Transactions:
                 raise
             except SteleError as error:  # The commit failed, not the next statement: callers must not retry.
                 raise refusal_of(error) from error
-            self._note_committed(written, is_notable=False)
+            self._note_committed(written)
 
-    def _note_committed(self, written: Tally, *, is_notable: bool) -> None:
-        """Count an intermediate commit's writes. Send a NOTICE if it is the first, or if `is_notable`."""
-        if written.statements and (is_notable or not self.committed.statements):
+    def _note_committed(self, written: Tally) -> None:
+        """Count an intermediate commit's writes. Send a NOTICE if it is the first."""
+        if written.statements and not self.committed.statements:
             self._notify("NOTICE", "00000", f"{COMMIT_IN_PARTS} has committed a part: {written}")
         self.committed.add(written)
 
@@ -260,19 +263,15 @@ class Transactions:
             return
         self.status = TransactionStatus.ERROR_TRANSACTION
         await self._locks.release_of_transaction(self._savepoints.locks_count)
-        if not self._savepoints and self._open is not None:
+        if not self._savepoints and (ended := self._take_open()) is not None:
             await self._registry.close_portals_of_transaction(keeps_held=False)
-            ended, self._open = self._open, None
             await ended.abort()
 
     def save(self, name: str) -> None:
         self.check_in_block("SAVEPOINT")
         portals_made, values = self._registry.portals_made, self._settings.values
-        self._savepoints.add(
-            Savepoint(
-                name, self._written, self.definition, values, portals_made, self._locks.transaction_count
-            )
-        )
+        locks_count = self._locks.transaction_count
+        self._savepoints.add(Savepoint(name, self._written, values, portals_made, locks_count))
 
     @property
     def _written(self) -> int:
@@ -301,9 +300,8 @@ class Transactions:
         if (mark := savepoint.mark) is not None:
             reason = await self.of_ledger().roll_back_to(mark.number)
             if reason is None:
-                self._uncommitted = mark.uncommitted
+                self._uncommitted, self._tables = mark.uncommitted, None
                 self._savepoints.unmark(mark.number)
-        self.definition = savepoint.definition
         if savepoint.writes != self._written:
             self._not_undone = self._not_undone or reason or f"{COMMIT_IN_PARTS} has ended a part since then"
 

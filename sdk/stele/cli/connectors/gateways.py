@@ -78,8 +78,8 @@ def postgres(
     connections_max
         Further connections are refused.
     commit_in_parts
-        Begin every connection with stele.commit_in_parts = on. A transaction with CREATE,
-        ALTER or DROP, or beyond the limits of a transaction, is then not atomic.
+        Begin every connection with stele.commit_in_parts = on. Writes beyond the limits of a
+        transaction then commit in parts, and are not atomic.
     cosigned
         Begin every connection with stele.cosigned = on, so that its reads are verified. Needs --policy.
     metrics_listen

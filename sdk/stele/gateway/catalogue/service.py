@@ -14,6 +14,7 @@ from stele.client.errors import Forbidden
 from stele.client.journal.blocks import has_role
 from stele.common.piped_child import end_async, receive_async, start_async
 from stele.gateway.catalogue.messages import Answer, CatalogueError, Contents, Reply, Request
+from stele.wire.access import Whoami
 from stele.wire.ledgers import TableInfo
 
 if TYPE_CHECKING:
@@ -24,7 +25,6 @@ QUERY_TIMEOUT_S = 10.0
 WAIT_TIMEOUT_S = 60.0
 """How long a query waits while the worker runs the queries of other connections."""
 STATEMENT_LENGTH_MAX = 65_536
-_READABLE = "SELECT VALUE t.tableId FROM information_schema.user_tables AS t WHERE t.status = 'ACTIVE'"
 
 
 @dataclass(frozen=True)
@@ -39,6 +39,8 @@ class Scope:
     user: str
     settings: Mapping[str, str] = field(default_factory=dict)
     search_path: Sequence[str] = ("public",)
+    pending_tables: Sequence[TableInfo] | None = None
+    """The tables of a transaction that has definitions."""
 
 
 class Catalogue:
@@ -113,17 +115,22 @@ async def _received(worker: asyncio.subprocess.Process) -> bytes:
 
 
 async def _contents(scope: Scope) -> Contents:
-    tables, who, name = await _readable(scope.ledger), await scope.ledger._whoami(), scope.ledger.name
+    who = await scope.ledger._whoami()
+    tables, name = await _readable(scope, who), scope.ledger.name
     writable = frozenset(each.name for each in tables if has_role(who, ("writer", "admin"), name, each.name))
     may_define = has_role(who, ("admin",), name)
     schemas = tuple(dict.fromkeys(each for each in scope.search_path if each in ("public", "pg_catalog")))
     return Contents(scope.database, scope.user, dict(scope.settings), tables, schemas, writable, may_define)
 
 
-async def _readable(ledger: Ledger) -> list[TableInfo]:
-    """The tables that the principal may read. `ledger.tables()` also lists write-only tables."""
+async def _readable(scope: Scope, who: Whoami) -> list[TableInfo]:
+    """The active tables that the principal may read. A node also lists write-only tables."""
     try:
-        ids = set(await ledger.query(_READABLE))
+        tables = await scope.ledger.tables() if scope.pending_tables is None else scope.pending_tables
     except Forbidden:
         return []
-    return [replace(each, read_seq=-1) for each in await ledger.tables() if each.id in ids]
+    return [
+        replace(each, read_seq=-1)
+        for each in tables
+        if each.state == "active" and has_role(who, ("reader", "admin"), scope.ledger.name, each.name)
+    ]

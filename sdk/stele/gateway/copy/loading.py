@@ -10,12 +10,13 @@ from typing import NamedTuple
 from stele.client.errors import SteleError, counted
 from stele.client.queries.batches import literal
 from stele.client.queries.postgres import Statement, sqlstate_of
+from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.gateway import binary, limits
 from stele.gateway.copy.next_part import NextPart
 from stele.gateway.copy.statement import Copy, quoted
 from stele.gateway.errors import Refusal, refusal_of
 from stele.gateway.execution import Executor
-from stele.gateway.parts import PART_ROWS_MAX, TRANSACTION_ROWS_MAX
+from stele.gateway.parts import PART_ROWS_MAX
 from stele.gateway.prepared import Row
 from stele.gateway.session import Session
 from stele.query.postgres import arrays

@@ -101,7 +101,7 @@ class Transfer:
         loader, has_begun = None, False
         try:
             async with self.interruptible():
-                table = await self.session.ledger.table(copy.table)
+                table = await self.session.table(copy.table)
                 loader = Loader(self.session, self.executor, copy, table.declaration or Declaration())
                 await loader.begin()
                 is_binary, names = copy.options.format == "binary", loader.names
