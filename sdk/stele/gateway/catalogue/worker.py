@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import signal
 import sys
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import duckdb
@@ -41,20 +42,25 @@ _CONFIG: dict[str, Any] = {
     "python_enable_replacements": False,
 }
 _TYPES_BY_OID = {each.oid: name for name, each in TYPES.items()}
+_TEXTS = {"function": "text", "oid": "oid", "number": "int4", "text": "text"}
 _DEFAULTS: Row = {"bool": False, "char": "", "regproc": NO_FUNCTION} | dict.fromkeys(NUMBERS, 0)
 
 
 class Database:
-    """The catalogue of one principal. A relation is loaded when a query first reads it."""
+    """The catalogue in `rows`. A relation is loaded when a query reads it, unless it is unchanged."""
 
     def __init__(self, rows: Rows) -> None:
-        self.rows = rows
-        add_derived(rows)
         self.connection = duckdb.connect(":memory:", config=_CONFIG)
         self.connection.execute("SET enable_external_access = false; SET lock_configuration = true")
-        self._loaded: set[str] = set()
-        columns = {"function": "text", "oid": "oid", "number": "int4", "text": "text"}
-        self._load("texts", columns, [[*key, text] for key, text in rows.texts.items()])
+        self._loaded: dict[str, list[Row]] = {}
+        self.show(rows)
+
+    def show(self, rows: Rows) -> None:
+        """Replace the catalogue, after a definition or for another connection."""
+        self.rows = rows
+        add_derived(rows)
+        self._functions = {function for function, _, _ in rows.texts}
+        self._used_functions: set[str] | None = None
 
     def answer(self, request: Request) -> Answer:
         """Translate the query, and describe or run it. Raises CatalogueError and DuckDB's errors."""
@@ -72,22 +78,40 @@ class Database:
             raise CatalogueError(
                 "08P01", f"the query has {len(types)} parameters, not {len(request.parameters)}"
             )
-        for name in translation.relations - self._loaded:
-            is_system = name.startswith("pg_")
-            defaults = {
-                each: _DEFAULTS.get(kind) if is_system else None for each, kind in COLUMNS[name].items()
-            }
-            filled = [[row.get(*each) for each in defaults.items()] for row in self.rows.of[name]]
-            self._load(name, {f"c{place}": kind for place, kind in enumerate(COLUMNS[name].values())}, filled)
+        for name in translation.relations:
+            self._load_relation(name)
+        self._load_texts(query.sql)
         return Answer(types, oids, columns, self._fetch(query))
 
-    def _load(self, name: str, columns: dict[str, str], rows: list[list[Any]]) -> None:
+    def _load_relation(self, name: str) -> None:
+        rows, columns = self.rows.of[name], COLUMNS[name]
+        if self._loaded.get(name) != rows:
+            is_system = name.startswith("pg_")
+            defaults = {each: _DEFAULTS.get(kind) if is_system else None for each, kind in columns.items()}
+            names = [f"c{place}" for place in range(len(columns))]
+            self._load(name, columns, names, [defaults | each for each in rows])
+        self._loaded[name] = rows
+
+    def _load_texts(self, sql: str) -> None:
+        """Load the results of the functions that a query names. All of them would take longer than it."""
+        used = {each for each in self._functions if f"'{each.partition(' of ')[0]}" in sql}
+        if self._used_functions is not None and used <= self._used_functions:
+            return
+        self._used_functions = used = used | (self._used_functions or set())
+        rows = [
+            {"function": function, "oid": oid, "number": number, "text": text}
+            for (function, oid, number), text in self.rows.texts.items()
+            if function in used
+        ]
+        self._load("texts", _TEXTS, _TEXTS, rows)
+
+    def _load(self, name: str, columns: Mapping[str, str], names: Iterable[str], rows: list[Row]) -> None:
         shape = quoted(json.dumps([{column: stored_as(kind) for column, kind in columns.items()}]))
-        data = quoted(msgspec.json.encode([dict(zip(columns, row, strict=True)) for row in rows]).decode())
+        data = quoted(msgspec.json.encode(rows).decode())
         self.connection.execute(
-            f'CREATE TABLE "{name}" AS SELECT unnest(from_json_strict({data}, {shape}), max_depth := 2)'
+            f'CREATE OR REPLACE TABLE "{name}" ({", ".join(names)}) '
+            f"AS SELECT unnest(from_json_strict({data}, {shape}), max_depth := 2)"
         )
-        self._loaded.add(name)
 
     def _fetch(self, query: Query) -> list[list[str | None]]:
         result = self.connection.execute(query.sql)
@@ -115,16 +139,17 @@ def _parameter_type(given: str | int | None) -> str:
 
 
 class Worker:
-    """Answers catalogue requests. Reuses its DuckDB database while the catalogue is unchanged."""
+    """Answers catalogue requests. Reuses its DuckDB database, which is slow to open."""
 
     def __init__(self) -> None:
         self._database: Database | None = None
 
     def reply(self, request: Request) -> Reply:
         try:
-            if self._database is None or self._database.rows.contents != request.contents:
-                self._database = None
+            if self._database is None:
                 self._database = Database(Rows(request.contents))
+            elif self._database.rows.contents != request.contents:
+                self._database.show(Rows(request.contents))
             return Reply(self._database.answer(request))
         except CatalogueError as error:
             return Reply(None, error.sqlstate, error.message, error.is_unparsable)
