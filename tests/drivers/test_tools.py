@@ -30,7 +30,7 @@ def guarded(start_for_module):
     cluster = start_for_module(access_control=True)
     with (
         BlockingClient(cluster.endpoints, token=cluster.token) as admin,
-        running_gateway(cluster.endpoints[0], "--commit-in-parts") as gateway,
+        running_gateway(cluster.endpoints[0]) as gateway,
     ):
         yield admin, gateway
         assert "Traceback" not in gateway.log()

@@ -207,32 +207,22 @@ def test_two_services_that_start_together_run_a_migration_once(site):
     baseline = "--spring.flyway.baseline-on-migrate=true", "--spring.flyway.baseline-version=0"
     with site.service(*baseline, "--spring.flyway.target=1") as first:
         assert first.has_started(), first.log()
-    # This lock lets both services wait at the same point.
-    site.sql("INSERT INTO flyway_schema_history VALUES (-100, NULL, '', '', '', NULL, '', now(), 0, true)")
-    patient = "--spring.flyway.lock-retry-count=-1"
-    with site.service(patient) as first, site.service(patient) as second:
-        eventually(
-            lambda: all("Successfully validated" in each.log() for each in (first, second)),
-            "both services wait for the lock",
-            within_s=START_TIMEOUT_S,
-        )
-        assert site.sql("SELECT n FROM runs") == []
-        site.sql("DELETE FROM flyway_schema_history WHERE installed_rank = -100")
+    with site.service() as first, site.service() as second:
         assert first.has_started(), first.log()
         assert second.has_started(), second.log()
     assert site.sql("SELECT n FROM runs") == [(1,)]
     assert site.sql(HISTORY) == [("0", "BASELINE", True), ("1", "SQL", True), ("2", "SQL", True)]
 
 
-def test_a_migration_that_has_failed_after_its_first_parts_does_not_run_again(site):
-    site.add_migration(
-        "V2__fails.sql",
-        "UPDATE account SET balance = balance + 1; CREATE TABLE t (n int); INSERT INTO t VALUES (1 / 0);",
-    )
-    for message in ("first parts stay committed", "Detected failed migration to version 2"):
-        with site.service() as service:
-            assert not service.has_started()
-            assert message in service.log()
-            assert "successfully rolled back" not in service.log()
-        assert site.sql(HISTORY) == [("1", "SQL", True), ("2", "SQL", False)]
-        assert site.sql("SELECT balance FROM account") == [(1,)]
+def test_a_failed_migration_changes_nothing_and_runs_once_it_is_corrected(site):
+    script = "UPDATE account SET balance = balance + 1; CREATE TABLE t (n int); INSERT INTO t VALUES (1 / {});"  # noqa: S608
+    site.add_migration("V2__divides.sql", script.format(0))
+    with site.service() as service:
+        assert not service.has_started()
+        assert "successfully rolled back" in service.log()
+    assert site.sql(HISTORY) == [("1", "SQL", True)]
+    assert site.sql("SELECT to_regclass('t')") == [(None,)]
+    site.add_migration("V2__divides.sql", script.format(1))
+    with site.service() as service:
+        assert service.has_started(), service.log()
+    assert site.sql("SELECT balance FROM account") == [(1,)]

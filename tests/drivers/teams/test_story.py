@@ -43,7 +43,6 @@ pytestmark = [pytest.mark.extended, pytest.mark.timeout(600)]
 LEDGER = "bank"
 NAMES = ["Zoë", *(f"customer-{n}" for n in range(2, 13))]
 LOADED = 1_200
-"""More rows than a transaction may write."""
 BEFORE_KILL, AROUND_KILL, AFTER_KILL = 15, 30, 15
 START = datetime(2026, 3, 29, tzinfo=UTC)
 ROLES = {"migrator": ["admin"], "service": ["reader", "writer"]}
@@ -53,7 +52,7 @@ COLUMNS = """SELECT table_name, column_name, data_type, character_maximum_length
 
 @dataclass
 class Team:
-    """A project and its database. Only migrations and loads commit in parts."""
+    """A project and its database."""
 
     project: Project
     dsn: str
@@ -61,8 +60,6 @@ class Team:
 
     def _options(self, principal):
         environment = environment_of(self.dsn) | {"PGPASSWORD": self.tokens.get(principal, "")}
-        if principal == "migrator":
-            environment["PGOPTIONS"] = "-c stele.commit_in_parts=on"
         return {"cwd": self.project.folder, "env": environment}
 
     def run(self, command, *arguments, orders=()):

@@ -46,7 +46,7 @@ const commands = {
     execFileSync("node_modules/.bin/drizzle-kit", ["generate", "--name", "step"], { stdio: ["ignore", 2, 2] });
     console.log(readFileSync(`migrations/${number.padStart(4, "0")}_step.sql`, "utf8"));
   },
-  migrate: () => migrate(db, { migrationsFolder: "migrations", migrationsSchema: "public" }),
+  migrate: () => migrate(db, { migrationsFolder: "migrations" }),
   async open(...names) {
     for (const name of names) {
       const [account] = await db.insert(accounts).values({ name }).returning();

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/golang-migrate/migrate/v4"
-	_ "github.com/golang-migrate/migrate/v4/database/pgx"
+	_ "github.com/golang-migrate/migrate/v4/database/postgres"
 	_ "github.com/golang-migrate/migrate/v4/source/file"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
@@ -52,9 +52,7 @@ func generate(db *gorm.DB, number string) {
 	fmt.Print(recorded.script.String())
 }
 
-// migrateUp locks with a table, and not with an advisory lock. This driver ignores PGOPTIONS.
 func migrateUp() {
-	options := "?sslmode=disable&x-lock-strategy=table&stele.commit_in_parts=on"
-	url := os.ExpandEnv("pgx4://$PGHOST:$PGPORT/$PGDATABASE") + options
+	url := os.ExpandEnv("postgres://$PGHOST:$PGPORT/$PGDATABASE?sslmode=disable")
 	check(must(migrate.New("file://migrations", url)).Up())
 }

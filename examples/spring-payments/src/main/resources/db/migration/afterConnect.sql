@@ -1,1 +1,0 @@
-SET stele.commit_in_parts = on;
