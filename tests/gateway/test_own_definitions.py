@@ -94,3 +94,13 @@ def test_a_message_may_come_between_a_definition_and_sync(database, ours, betwee
         assert not errors(client.exchange(Parse("later", "ALTER TABLE later ADD n int"), Sync()))
         assert errors(client.exchange(Parse("wrong", "CREATE TABLE ("), Sync())) == ["42601"]
     assert ours.execute("SELECT indexname FROM pg_indexes WHERE tablename = 't'").fetchall() == [("i",)]
+
+
+def test_only_drizzles_list_of_migrations_may_have_its_schema(ours):
+    ours.execute(
+        'CREATE SCHEMA IF NOT EXISTS "drizzle"; CREATE TABLE "drizzle"."__drizzle_migrations" (id int)'
+    )
+    ours.execute("INSERT INTO drizzle.__drizzle_migrations VALUES (1)")
+    assert ours.execute("TABLE public.__drizzle_migrations").fetchall() == [(1,)]
+    assert outcome(ours, "CREATE TABLE drizzle.other (id int)") == "42P01"
+    assert outcome(ours, "TABLE drizzle.") == "42601"

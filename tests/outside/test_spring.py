@@ -215,7 +215,9 @@ def test_two_services_that_start_together_run_a_migration_once(site):
 
 
 def test_a_failed_migration_changes_nothing_and_runs_once_it_is_corrected(site):
-    script = "UPDATE account SET balance = balance + 1; CREATE TABLE t (n int); INSERT INTO t VALUES (1 / {});"  # noqa: S608
+    script = (
+        "UPDATE account SET balance = balance + 1; CREATE TABLE t (n int); INSERT INTO t VALUES (1 / {});"
+    )
     site.add_migration("V2__divides.sql", script.format(0))
     with site.service() as service:
         assert not service.has_started()

@@ -18,6 +18,7 @@ from stele.gateway.settings import ISOLATION_LEVELS, spelling
 from stele.gateway.transactions import IN_TRANSACTION, NO_TRANSACTION
 from stele.gateway.words import Words
 from stele.query.postgres.quoting import quote_ident
+from stele.query.postgres.token_reader import DRIZZLE_SCHEMA
 
 _first_word = re.compile(r"[A-Za-z]+\b").match
 _PHRASES = {
@@ -33,7 +34,7 @@ def command_of(statement: str) -> Command | None:
     first = found[0].lower() if (found := _first_word(statement)) else ""
     if first == "select":
         return selection_of(statement)
-    if first == "create" and (command := _public_schema(statement)):
+    if first == "create" and (command := _known_schema(statement)):
         return command
     if first not in _PARSERS:
         return None
@@ -277,12 +278,16 @@ def _close(words: Words) -> Command:
     return Command(run)
 
 
-def _public_schema(statement: str) -> Command | None:
-    """Accept `CREATE SCHEMA IF NOT EXISTS public`, which migration tools send first, as a no-op."""
+def _known_schema(statement: str) -> Command | None:
+    """Accept the `CREATE SCHEMA IF NOT EXISTS` that migration tools send first, as a no-op."""
+    notices = {
+        "public": 'schema "public" already exists, skipping',
+        DRIZZLE_SCHEMA: "there is only the schema public, which will hold Drizzle's list of migrations",
+    }
     words = Words(statement)
-    if not words.accept("create schema if not exists") or words.name() != "public" or not words.is_at_end:
+    notice = notices.get(words.name()) if words.accept("create schema if not exists") else None
+    if notice is None or not words.is_at_end:
         return None
-    notice = 'schema "public" already exists, skipping'
     return _doing("CREATE SCHEMA", lambda session: session.notify("NOTICE", "42P06", notice))
 
 

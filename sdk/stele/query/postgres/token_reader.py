@@ -39,6 +39,9 @@ _UNSUPPORTED = (
 
 _Item = TypeVar("_Item")
 
+DRIZZLE_SCHEMA = "drizzle"
+"""The schema of Drizzle's list of migrations. That one table may be qualified with it, and is in public."""
+
 
 class TokenReader:
     """A cursor over a statement's tokens, and the base of the parsers. Methods raise QueryInvalid."""
@@ -152,10 +155,16 @@ class TokenReader:
 
     def table_name(self) -> Identifier:
         """Parse `[public.]name`."""
-        found = self.label() if self.take_schema("public") else self.name()
+        is_qualified = self.take_schema("public") or (
+            self._is_drizzles() and self.take_schema(DRIZZLE_SCHEMA)
+        )
+        found = self.label() if is_qualified else self.name()
         if self.take("."):
             raise self.error("42P01", f'relation "{found.text}.{self.label().text}" does not exist', found.at)
         return found
+
+    def _is_drizzles(self) -> bool:
+        return self.next_is(".", ahead=1) and self.tokens[self.place + 2].value == "__drizzle_migrations"
 
     # Types.
 
