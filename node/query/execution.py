@@ -223,7 +223,7 @@ def execute(
     if isinstance(planned.schema_change, SchemaChange | SchemaSteps):
         change = planned.schema_change
         if ask.postgres is not None and isinstance(change, SchemaSteps):
-            from stele.query.postgres.new_columns import with_initial_values
+            from stele.query.postgres.default_rows import with_initial_values
 
             change = with_initial_values(change, context, ask.postgres.time_zone)
         return Answer(found.take(), schema_change=change, tag=tag(0))
@@ -515,7 +515,7 @@ def _taken(context: RunContext) -> LastNumbers | None:
 
 def _defaults(context: RunContext, values: Codec, fields: tuple[Field, ...]) -> dict[str, Value]:
     # Imported on demand: not all nodes need it, and it loads slowly.
-    from stele.query.postgres.new_columns import default_document
+    from stele.query.postgres.default_rows import default_document
 
     return {**values.document(default_document(fields, context), Declaration(fields))}
 

@@ -13,7 +13,7 @@ from stele.gateway import limits
 from stele.gateway.errors import Refusal
 from stele.gateway.parts import PART_ROWS_MAX
 from stele.query.postgres.constraints import Unique, mark_of, uniques_of
-from stele.query.postgres.new_columns import proposed_rows
+from stele.query.postgres.default_rows import proposed_rows
 from stele.query.postgres.sqlstates import Failed, Invalid
 from stele.query.postgres.statement import parse
 from stele.query.postgres.tokens import spans
