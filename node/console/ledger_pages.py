@@ -17,6 +17,7 @@ from node.console.own_api import OwnApi, Refused
 from node.console.pages import HTML, ROOT, page, path_of, redirect, show_of_ledger
 from node.console.protection import protection_of
 from node.console.source_state import source_state_of
+from node.console.table_names import labels_of
 from stele.rules.contexts import SOURCE_TABLE
 
 CONSOLE_PROTECTIONS_MAX = 200
@@ -105,6 +106,7 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
         expected=None if missing is None else _PROVABLE[missing.slug],
         protection=await protection_of(call, api, table, key),
         attachments=await attachments_of(call, api, path),
+        labels=await labels_of(call, api, ledger, table),
         history=history,
         authors=await commits_of(call, api, blocks),
     )

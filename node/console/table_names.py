@@ -1,4 +1,4 @@
-"""Find the table that a reader has typed into a form, by its name or by an id such as cars@5."""
+"""The names of tables: their labels, and the name or id that a reader has typed into a form."""
 
 from __future__ import annotations
 
@@ -32,3 +32,14 @@ async def table_named(call: Call, api: OwnApi, ledger: str, typed: str) -> str:
             "table-unknown", f"There is no table “{typed}”. Did you mean {found.id}?", field="table"
         )
     return name
+
+
+async def labels_of(call: Call, api: OwnApi, ledger: str, table: str) -> list[str]:
+    """The labels of a table and its parts; none if the reader may not see the table. Raises Refused."""
+    try:
+        found: TableInfo = await api.get(call, "ledgers", ledger, "tables", table, kind=TableInfo)
+    except Refused as refused:
+        if refused.slug not in ("forbidden", "table-unknown", "table-dropped"):
+            raise
+        return []
+    return found.labels

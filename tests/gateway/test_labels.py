@@ -191,8 +191,9 @@ def test_people_see_both_names(database, ledger, renamed, stele_policy, tmp_path
         with urllib.request.urlopen(f"{database.endpoint}/console/ledgers/{database.name}{path}") as found:  # noqa: S310
             return found.read().decode()
 
-    verified = printed("receipt", "verify", tmp_path / "receipt", "--policy", tmp_path / "policy")
-    for text in (printed("table", "show", database.name, "t"), verified, page("/tables/t")):
+    verified = printed("verify", tmp_path / "receipt", "--policy", tmp_path / "policy")
+    shown = printed("table", "show", database.name, "t")
+    for text in (shown, verified, page("/tables/t"), page("/tables/t/documents/1")):
         assert "t as people" in text
         assert "mail as email" in text
     for text in (printed("table", "list", database.name), page("")):
