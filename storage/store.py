@@ -23,7 +23,7 @@ from storage.apply.request_expiry import expired_key, key_forgotten
 from storage.apply.transact import key_reused
 from storage.approval_requests import ApprovalRequest, decode_request
 from storage.attachments import StoredFiles, files_table
-from storage.commands import AlterTable, CreateSqlTable, CreateTable, UndropTable
+from storage.commands import CreateTable, UndropTable
 from storage.conversion.format_upgrade import STORE_FORMAT, Progress, silent, upgrade, why_unreadable
 from storage.conversion.undated import apply_undated
 from storage.database import directory
@@ -350,21 +350,14 @@ class Store:
             change = before
         raise InvariantBroken(f"table {table!r} of ledger {ledger!r} was never dropped")
 
-    def name_refusal(self, command: CreateTable | UndropTable | AlterTable, at_us: int) -> Refused | None:
+    def name_refusal(self, command: CreateTable | UndropTable, at_us: int) -> Refused | None:
         """Refuse a table name or label that would shadow a table protected by rules, such as a retention.
 
         Returns None if the name is allowed. Raises LedgerUnknown.
         """
+        found = self.protected_tables(command.ledger, command.table)
         present = self._state(command.ledger).tables.get(command.table)
-        sql = command.sql if isinstance(command, CreateSqlTable | AlterTable) else None
-        if isinstance(command, UndropTable) and present is not None:
-            sql = present.entry.sql
-        label = (sql and sql.label) or command.table
-        others = self.protected_tables(command.ledger, label, by_label=True)
-        others.pop(command.table, None)
-        found = (
-            {} if isinstance(command, AlterTable) else self.protected_tables(command.ledger, command.table)
-        )
+        label = present.entry.label if present and isinstance(command, UndropTable) else command.table
         if isinstance(command, UndropTable):
             found.pop(command.table, None)
         elif found and present is not None and present.active:
@@ -372,11 +365,16 @@ class Store:
             return Refused("table-exists", f"table {command.table!r} exists already")
         try:
             check_name_free(command.table, found, at_us)
-            if not isinstance(command, AlterTable) or present is None or present.entry.label != label:
-                check_label_free(label, others, at_us)
+            self.check_label(command.ledger, command.table, label, at_us)
         except RuleBroken as error:
             return Refused(error.code, str(error))
         return None
+
+    def check_label(self, ledger: str, table: str, label: str, at_us: int) -> None:
+        """Raise RuleBroken if PostgreSQL's dialect knows a protected table other than `table` as `label`."""
+        others = self.protected_tables(ledger, label, by_label=True)
+        others.pop(table, None)
+        check_label_free(label, others, at_us)
 
     def protected_tables(
         self, ledger: str, name: str, *, by_label: bool = False

@@ -19,6 +19,7 @@ from stele.rules.declaration import Declaration, folded
 from stele.rules.index_layout import Document, Layout, layout_of
 from stele.rules.redeclaration import dropped_columns
 from stele.rules.references import References
+from stele.rules.system import counter_key
 from stele.rules.table import TableEntry
 from stele.wire.ledgers import Move, has_left
 from storage import keys, limits, rows
@@ -228,6 +229,11 @@ class View:
             if now is None
             else rows.TableUse(now.last_seq, now.documents, now.revisions, now.size_bytes)
         )
+
+    def has_counter(self, table_id: str, column: str) -> bool:
+        """Whether the counter of a serial or identity column has ever been advanced, as of now."""
+        counters, key = self._state.tables.get(self._state.counters_name), counter_key(table_id, column)
+        return counters is not None and self._newest(counters, key, counters.last_seq) is not None
 
     def is_as_now(self, name: str, created_seq: int) -> bool:
         """Whether the table created in block `created_seq` is unchanged since the view's block.

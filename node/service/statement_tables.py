@@ -78,13 +78,24 @@ def hold_tables(
             # The number is that of the newest block, without the writes of an open transaction.
             is_counted = transaction is None and view.is_as_now(name, created_seq) and not view.is_incomplete
             if names is None and transaction is not None and transaction.is_unused(name):
-                form = replace(form, is_unused=True)
+                form = replace(form, is_unused=True, is_blank=_is_blank(transaction, name))
             found.append(
                 replace(
                     form, may_read=may_read, may_write=may_write, documents=documents, is_counted=is_counted
                 )
             )
     return found
+
+
+def _is_blank(transaction: Transaction, table: str) -> bool:
+    view = transaction.view
+    info = view.table(table)
+    if info is None or info.entry.retention or info.entry.holds or info.entry.rules:
+        return False
+    if transaction.is_new(table):
+        return all(table_id != info.id for table_id, _ in transaction.numbers)
+    fields = info.declaration.fields if info.declaration else ()
+    return not any(view.has_counter(info.id, each.name) for each in fields if each.notes.identity)
 
 
 def _used_by(statement: str, schema: _Schema) -> set[str] | None:

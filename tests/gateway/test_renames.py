@@ -111,7 +111,7 @@ SELECT table_name, column_name, column_default FROM information_schema.columns W
 
 
 def lines(*scripts):
-    return [each.strip() for script in scripts for each in script.strip().replace("; ", "\n").splitlines()]
+    return [each.strip() for script in scripts for each in script.strip().splitlines()]
 
 
 def outcome(connection, statement):

@@ -156,6 +156,9 @@ class Defining:
         stored = self._stored_id(info), seq if seq <= self.transaction.read_seq else None
         command = commands.DropIndex(self._ledger, info.name, change.index, *self._origin(), *stored)
         self._add(command, entry, info.created_seq)
+        if entry.sql is not None:  # A later index with this name must not inherit a label or comment.
+            kept = entry.sql.without_index(change.index)
+            await self._declare(Redeclare(info.name, entry.declaration, entry.declaration, None, sql=kept))
 
     async def alter(self, table: str, alter: Alter, write_once: bool | None) -> None:
         """Change a table's declaration. If `write_once` is None, that setting is kept."""
@@ -290,11 +293,18 @@ class Defining:
                 rules_of(entry.declaration)
             after = Table(make_table_id(entry.name, entry.created_seq or seq), entry)
             check_step(before, after, seq, Waiver.NONE)
+            if known is None or entry.is_creation or entry.label != known.entry.label:
+                self._check_label(entry)
         declared = None if known is None or entry.is_creation else with_keys(known.entry)
         check_targets(view, self.sender.principal, declared, entry)
         state = self.writer.store.machine.ledgers[view.ledger]
         if refused := table_refusal(state, entry, seq, legacy_at(LATEST_VERSION)):
             raise refusal(refused)
+
+    def _check_label(self, entry: TableEntry) -> None:
+        """Raise Problem or RuleBroken unless the sender may give a table this label."""
+        require(self.sender.principal, "define", self._ledger, entry.label)
+        self.writer.store.check_label(self._ledger, entry.name, entry.label, self.writer.stamps.now_us())
 
     def _add(self, command: Definition, entry: TableEntry, number: int) -> None:
         self.writer.committer.admit(command)

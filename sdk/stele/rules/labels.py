@@ -124,7 +124,7 @@ def check_labels(before: TableEntry | None, after: TableEntry, entries: Iterable
             continue
         if other.state == "active" and other.label == after.label:
             fact = f"PostgreSQL's dialect knows another table as {after.label!r}"
-            raise RuleBroken("table-exists", fact, "rename that table first, or choose another name")
+            raise RuleBroken("rule-refused", fact, "rename that table first, or choose another name")
         # Only the leader checks the end of a dropped table's retention, as it does for stored names.
         if folded(other.label) == folded(after.label) and (
             kept := name_protection(Table("", other), 0, has_revisions=False)
@@ -138,7 +138,7 @@ def _check_protected(before: TableEntry, after: TableEntry) -> None:
             f"table {before.label!r} cannot be renamed, because it is write-once or has a retention, holds "
             "or approval rules"
         )
-        raise RuleBroken("rule-refused", fact, "keep its name")
+        raise RuleBroken("retained", fact, "keep its name")
     if before.sql == after.sql or not (before.rules or before.write_once_seq):
         return
     old = {each.name: label for label, each in columns_by_label(before.declaration, before.sql).items()}
@@ -148,7 +148,7 @@ def _check_protected(before: TableEntry, after: TableEntry) -> None:
                 f"column {old[each.name]!r} of table {before.label!r} cannot be renamed, because the table "
                 "is write-once or needs approvals, and its rows would read differently"
             )
-            raise RuleBroken("rule-refused", fact, "keep its name")
+            raise RuleBroken("retained", fact, "keep its name")
 
 
 def _check_columns(entry: TableEntry) -> None:

@@ -136,7 +136,7 @@ class DefinitionParser(IdentityParser):
             return rename_relation(self._tables, found[0], new)
         if kind is not None and kind.word == "CONSTRAINT":
             return rename_constraint(self._tables, table_named(self._tables, name), old, new)
-        return rename_column(self._draft(name), old, new)
+        return rename_column(self._tables, self._draft(name), old, new)
 
     # Tables.
 

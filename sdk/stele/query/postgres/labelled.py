@@ -11,14 +11,14 @@ from stele.query.postgres.key_names import key_name
 from stele.query.syntax.schema import path_of
 from stele.rules.declaration import Declaration, Field, field_named, quoted
 from stele.rules.labels import columns_by_label, sql_with_names, with_names
-from stele.rules.sql import NO_SQL, Sql
+from stele.rules.sql import NO_SQL, Sql, SqlIndex
 from stele.rules.table import TableEntry
 
 
 def labelled_definition(entry: TableEntry, indexes: Iterable[str], name: str) -> tuple[Declaration, Sql]:
     """The definition of a table called `name` that looks like `entry`, but labels no column or index.
 
-    `indexes` are the stored names of the table's indexes. Foreign keys keep the stored names of their targets.
+    `indexes` are the stored names of its indexes. Foreign keys keep the stored names of their targets.
     """
     declared, sql = entry.declaration or Declaration(), entry.sql or NO_SQL
     columns = {each.name: label for label, each in columns_by_label(declared, sql).items()}
@@ -37,7 +37,9 @@ def labelled_definition(entry: TableEntry, indexes: Iterable[str], name: str) ->
         is_usual = not each.notes.identity or sequence == sequence_name(name, columns[each.name])
         shown = shown.with_column(each.name, label="", sequence="" if is_usual else sequence)
     for index in (key, *indexes):
-        shown = shown.with_index(sql.index_label(index), comment=sql.index(index).comment)
+        found = replace(sql.index(index), name=sql.index_label(index), label="")
+        if found != SqlIndex(found.name):
+            shown = replace(shown, indexes=(*shown.indexes, found))
     noted = replace(declared, fields=tuple(map(field, declared.fields)))
     return with_names(noted, columns), sql_with_names(shown, columns)
 

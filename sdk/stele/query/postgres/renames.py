@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from stele.query.postgres.relations import Relation, Tables, exists, relations_in, relations_of
 from stele.query.postgres.schema_steps import Redeclare, Step
 from stele.query.postgres.sqlstates import Invalid
+from stele.query.postgres.stored_renames import stored_rename
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft
 from stele.query.syntax.schema import CreateTable, Table
@@ -31,15 +32,15 @@ def rename_relation(tables: Tables, relation: Relation, new: Identifier) -> list
         if relation.is_constraint:
             _check_constraint_free(relation.table, new)
         draft.label_index(relation.name, new.text)
-    return draft.alteration()
+    return stored_rename(tables, draft.table, draft.sql) or draft.alteration()
 
 
-def rename_column(draft: TableDraft, old: Identifier, new: Identifier) -> list[Step]:
+def rename_column(tables: Tables, draft: TableDraft, old: Identifier, new: Identifier) -> list[Step]:
     if not draft.has(old):
         raise Invalid("42703", f'column "{old.text}" does not exist', old.at)
     draft.free_column(new)
     draft.label_column(draft.column(old).name, new.text)
-    return draft.alteration()
+    return stored_rename(tables, draft.table, draft.sql) or draft.alteration()
 
 
 def rename_constraint(tables: Tables, table: Table, old: Identifier, new: Identifier) -> list[Step]:

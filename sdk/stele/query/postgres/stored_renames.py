@@ -21,31 +21,34 @@ from stele.rules.sql import Sql
 from stele.rules.table import TableEntry
 
 
-def stored_rename(tables: Tables, entry: TableEntry) -> list[Step] | None:
-    """The steps that make the labels of `entry` the stored names of its table; None if labels are needed."""
-    table = tables[entry.name]
+def stored_rename(tables: Tables, table: Table, labels: Sql) -> list[Step] | None:
+    """The steps that make `labels` the stored names of a table; None if it needs them as labels."""
+    entry = replace(table.entry, sql=labels.stored)
     # A source writes by stored names, and a provable index cannot be created in a transaction.
-    if not table.is_unused or table.is_beside_source or any(each.provable for each in table.indexes):
+    if not table.is_blank or table.is_beside_source or any(each.provable for each in table.indexes):
         return None
+    if entry.write_once_seq is not None and entry.label != table.label:
+        return None  # The rules then refuse the label.
     name = table.name if entry.label in tables else entry.label
     declared, sql = labelled_definition(entry, [each.name for each in table.indexes], name)
     declared, sql = with_targets(pruned(declared), replace(sql, dropped=()), {table.name: name})
     old = [CreateIndex(table.name, each.name, each.fields, each.unique) for each in table.indexes]
     new = [_labelled(entry, name, each) for each in old]
-    if not all(_is_storable(each.name) for each in new) or _changes_fixed_key(tables, table, declared):
+    if not all(_is_storable(each.name) for each in new) or _changes_fixed_key(tables, table, declared, name):
         return None
     if name == table.name:
         dropped = [DropIndex(name, each.name) for each in old if each not in new]
         created = [each for each in new if each not in old]
         return [Unused(name), *dropped, _redeclared(table, declared, sql), *created]
-    is_write_once = table.entry.write_once_seq is not None
-    creation = CreateTable(name, {}, False, table.declaration and declared, is_write_once, sql.stored)
+    creation = CreateTable(name, declaration=table.declaration and declared, sql=sql.stored)
     return [Unused(table.name), creation, *new, *_followers(tables, table, name), DropTable(table.name)]
 
 
 def _labelled(entry: TableEntry, table: str, index: CreateIndex) -> CreateIndex:
     name = entry.sql.index_label(index.name) if entry.sql else index.name
-    return CreateIndex(table, name, tuple([labelled_path(entry, each) for each in index.fields]), index.unique)
+    return CreateIndex(
+        table, name, tuple([labelled_path(entry, each) for each in index.fields]), index.unique
+    )
 
 
 def _is_storable(index: str) -> bool:
@@ -56,10 +59,12 @@ def _is_storable(index: str) -> bool:
     return True
 
 
-def _changes_fixed_key(tables: Tables, table: Table, declared: Declaration) -> bool:
+def _changes_fixed_key(tables: Tables, table: Table, declared: Declaration, name: str) -> bool:
     """Whether the primary key would change under a `Reference`, which allows no change of it."""
     keys = [key for each in tables.values() for key in keys_of(each) if key.table == table.name]
     is_fixed = any(isinstance(each, Reference) for each in keys)
+    if name != table.name:  # The keys move to the new table, but may name its columns.
+        return is_fixed and declared.primary_key != (table.declaration or Declaration()).primary_key
     return is_fixed and key_fields(declared) != key_fields(table.declaration)
 
 

@@ -431,7 +431,7 @@ class TableDraft:
             rules_of(declaration)
             References(entries, is_whole=False).check_entry(replace(self.entry, declaration=declaration))
         except RuleBroken as error:
-            raise Invalid(NOT_SUPPORTED, str(error)) from None
+            raise Invalid("42501" if error.code == "retained" else NOT_SUPPORTED, str(error)) from None
 
 
 def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> Declaration:

@@ -79,6 +79,8 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     """Whether the table's ledger mirrors a source database (stele.source)."""
     is_unused: bool = False
     """Whether the table has never had a row. Only definitions are told."""
+    is_blank: bool = False
+    """Whether it is unused, and also has no advanced counter, retention, hold or approval rule."""
 
     @classmethod
     def new(cls, name: str, declaration: Declaration | None = None) -> Table:
