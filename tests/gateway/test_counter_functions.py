@@ -1,11 +1,18 @@
 """nextval, setval, currval, lastval and pg_get_serial_sequence. PostgreSQL judges."""
 
+import json
+from contextlib import closing
 from datetime import UTC, datetime, timedelta
+from http.client import HTTPConnection
+from urllib.parse import urlsplit
 
+import msgspec
 import psycopg
 import pytest
 
 from stele.client import BlockingClient
+from stele.client.queries.session_numbers import SessionNumbers
+from stele.wire.postgres import TextRows
 from tests.gateway.conftest import running_gateway
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
@@ -19,11 +26,18 @@ DJANGO = (
     """SELECT setval(pg_get_serial_sequence('"t"','id'), coalesce(max("id"), 1), max("id") IS NOT null) """
     'FROM "t"'
 )
+RAILS = """SELECT attr.attname, nsp.nspname, seq.relname
+    FROM pg_class seq, pg_attribute attr, pg_depend dep, pg_constraint cons, pg_namespace nsp
+    WHERE seq.oid = dep.objid AND seq.relkind = 'S' AND attr.attrelid = dep.refobjid
+    AND attr.attnum = dep.refobjsubid AND attr.attrelid = cons.conrelid AND attr.attnum = cons.conkey[1]
+    AND seq.relnamespace = nsp.oid AND cons.contype = 'p' AND dep.classid = 'pg_class'::regclass
+    AND dep.refobjid = '"t"'::regclass"""
 NEW_ROW = "INSERT INTO t DEFAULT VALUES RETURNING id"
 STORIES = {
     "tools": [
         *(DJANGO, """SELECT setval(pg_get_serial_sequence('"t"','id'), 1, false)""", NEW_ROW),
         *("BEGIN", "INSERT INTO t VALUES (7), (40)", DJANGO, NEW_ROW, "COMMIT", NEW_ROW),
+        *(RAILS, """SELECT seqmin FROM pg_sequence WHERE seqrelid = '"public"."t_id_seq"'::regclass"""),
         *("""SELECT setval('"public"."t_id_seq"', 100, false)""", NEW_ROW),
         *("SELECT pg_catalog.setval('public.t_id_seq', 200, true)", NEW_ROW),
         *("SELECT SETVAL('T_ID_SEQ'::regclass, (SELECT max(id) + 10 FROM t))", "select nextval ('t_id_seq')"),
@@ -57,6 +71,16 @@ STORIES = {
         *("BEGIN", "INSERT INTO t (n) VALUES (3)", "SELECT n FROM t WHERE id = lastval()", "ROLLBACK"),
         *("SELECT lastval()", "DISCARD SEQUENCES", "SELECT lastval()"),
         *(NEW_ROW, "DISCARD ALL", "SELECT currval('t_id_seq')"),
+    ],
+    "a new table": [
+        *("BEGIN", "DROP TABLE t", TABLES[0], "INSERT INTO t VALUES (7)", DJANGO, NEW_ROW),
+        *("SELECT currval('t_id_seq')", "SAVEPOINT s", "SELECT nextval('t_id_seq')", "ROLLBACK TO s"),
+        *("SELECT setval('t_id_seq', 20)", "COMMIT", NEW_ROW),
+        *("BEGIN", "CREATE TABLE u (id serial PRIMARY KEY)", "SELECT setval('u_id_seq', 5)", "COMMIT"),
+        "SELECT nextval('u_id_seq')",
+        "CREATE TABLE w (id serial PRIMARY KEY); INSERT INTO w DEFAULT VALUES; ALTER TABLE w ADD n int",
+        *("BEGIN", "CREATE TABLE v (id serial PRIMARY KEY)", "SELECT setval('v_id_seq', 5)", "ROLLBACK"),
+        *("CREATE TABLE v (id serial PRIMARY KEY)", "SELECT nextval('v_id_seq')"),
     ],
     "renames": [
         *(NEW_ROW, "ALTER TABLE t RENAME id TO k", "ALTER TABLE t RENAME TO u", "SELECT currval('t_id_seq')"),
@@ -148,6 +172,27 @@ def test_a_call_that_might_give_another_answer_is_refused_and_the_advice_works(c
         assert outcome(connection, statement) == sqlstate, statement
     advised = "INSERT INTO t VALUES (nextval('t_id_seq'), currval('t_id_seq')) RETURNING *"
     assert connection.execute(advised).fetchall() == [(2, 2)]
+
+
+def test_a_request_of_the_past_or_for_signatures_moves_no_counter(connection, database):
+    body = {"dialect": "postgres", "statement": "SELECT nextval('t_id_seq')"}
+    for route in ("query?as_of_seq=1", "query/cosigned"):
+        assert 400 <= post(database, route, body)[0] < 500
+    assert connection.execute(NEW_ROW).fetchall() == [(1,)]
+
+
+def test_a_repeated_insert_leaves_no_earlier_number_as_the_current_one(connection, database):
+    numbers, body = SessionNumbers(), {"dialect": "postgres", "statement": "INSERT INTO t DEFAULT VALUES"}
+    for is_defined in (True, False):
+        _, answer = post(database, "query", body, {"Idempotency-Key": "once"})
+        numbers.note(msgspec.json.decode(answer, type=TextRows).numbers)
+        assert bool(numbers.members_for("SELECT lastval()")) == is_defined
+
+
+def post(database, route, body, headers=()):
+    with closing(HTTPConnection(urlsplit(database.endpoint).netloc)) as node:
+        node.request("POST", f"/v1/ledgers/{database.name}/{route}", json.dumps(body), dict(headers))
+        return (answer := node.getresponse()).status, answer.read()
 
 
 def test_only_a_writer_of_the_table_moves_its_counter_and_only_a_writer_locks(start_for_module):

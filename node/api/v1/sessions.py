@@ -734,13 +734,14 @@ def _committed(call: Call, store: Store, seq: int) -> bytes:
     """
     journal = store.journal(call.names[0])
     block = journal.block(seq)
-    commit = block.commit()
-    if principal_in(block.information) != call.principal.name:
+    commit, first_seq = block.commit(), journal.run_start(seq)
+    # The last block of a run may start a counter, and then the cluster is its author.
+    if principal_in(journal.information(first_seq)) != call.principal.name:
         raise SessionUnknown(commit.tx)
     call.ledger_id = journal.ledger_id
     revisions = [
         RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
-        for each in range(journal.run_start(seq), seq + 1)
+        for each in range(first_seq, seq + 1)
         for leaf in journal.own_leaves(block if each == seq else journal.block(each))
         if table_name(leaf.table) != CATALOGUE_TABLE
     ]
