@@ -54,7 +54,7 @@ def test_random_calls_answer_as_in_postgres(connect, database, postgres):  # noq
 def test_the_spellings_of_migration_tools(connect, database, postgres):  # noqa: F811
     ours, theirs = connect(database), connect(postgres)
     for step in (
-        "SELECT pg_advisory_lock(72707369)",
+        "/* a tag */\nSELECT pg_advisory_lock(72707369) -- and another\n;",
         ("SELECT pg_advisory_unlock(%b)", (72707369,)),
         ("SELECT pg_advisory_lock(%s)", ("3853314791062309107",)),
         "SELECT pg_advisory_unlock(('3853314791062309107'::int8))",

@@ -38,7 +38,7 @@ class Tally:
     def note(self, tag: str) -> None:
         verb, *rest = tag.split()
         command, count = (verb, int(rest[-1])) if verb in _VERBS else (tag, 1)
-        if count:
+        if count and verb != "SELECT":  # nextval and setval are not part of the transaction.
             self.statements += 1
             self.counts[command] += count
 
