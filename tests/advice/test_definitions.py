@@ -92,13 +92,13 @@ def test_an_omitted_field_is_removed(declared):
     assert list(documents(declared).values()) == written(declared, "d") == [ROW]
 
 
-def test_the_values_of_a_dropped_column_are_removed(node, books):
+def test_the_values_under_the_name_of_a_new_column_are_removed(node, books):
     def sql(statement):
         body = {"dialect": "postgres", "statement": statement}
         return node.ask("POST", f"/v1/ledgers/{books.name}/query", body)
 
-    for each in ("CREATE TABLE d (a text, n int)", "INSERT INTO d VALUES ('x', 1)", "ALTER TABLE d DROP n"):
-        assert sql(each).status == 200
+    assert sql("CREATE TABLE d (a text)").status == 200
+    books.put("d", "k", ROW)
     advised("UPDATE … REMOVE", sql("ALTER TABLE d ADD n int").json["detail"])
     books.query("UPDATE d REMOVE n")
     assert sql("ALTER TABLE d ADD n int").status == 200

@@ -134,7 +134,7 @@ def test_a_refused_definition_does_not_make_javas_pool_close_the_connection(data
     with psycopg.connect(database.dsn, autocommit=True, application_name="PostgreSQL JDBC Driver") as jdbc:
         for statement, sqlstate in (
             ("CREATE TABLE t (opens time)", "0AS01"),
-            ("COMMENT ON TABLE t IS 'text'", "0AS01"),
+            ("COMMENT ON SCHEMA public IS 'text'", "0AS01"),
             ("DROP TABLE t", "42P01"),
             ("SELECT '12:00'::time", "0A000"),
         ):

@@ -78,6 +78,13 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
         """The value for `TableEntry.sql`, which is None without any property."""
         return None if self == NO_SQL else self
 
+    @property
+    def has_comments(self) -> bool:
+        of_indexes = any(each.comment or each.constraint_comment for each in self.indexes)
+        return of_indexes or any(
+            [self.comment, self.constraint_comments, *[each.comment for each in self.columns]]
+        )
+
     def column(self, name: str) -> SqlColumn:
         return next((each for each in self.columns if each.name == name), None) or SqlColumn(name)
 

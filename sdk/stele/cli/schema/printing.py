@@ -17,6 +17,7 @@ from stele.query.syntax.declarations import definitions_of, reference_text
 from stele.query.syntax.schema import path_of, quoted
 from stele.rules.declaration import Declaration, Field, Reference, field_text
 from stele.rules.field_notes import Identity
+from stele.rules.initial_values import with_not_nulls
 
 _Text = tuple[bool, str]
 """Whether a text is in PostgreSQL's dialect, and the text."""
@@ -34,6 +35,8 @@ def omissions(ledger: BlockingLedger, sender: Whoami, tables: Sequence[TableInfo
     for table in tables:
         if has_identity(table.declaration):
             yield f"the positions of the counters of {table.name}"
+        if table.sql is not None and table.sql.has_comments:
+            yield f"the comments of {table.name}"
         for index in table.indexes:
             if index.state == "failed":
                 yield f"the failed index {index.name} of {table.name}"
@@ -57,7 +60,9 @@ def script_of(tables: Sequence[TableInfo]) -> Iterator[str]:
     was_postgres = False
     for part in (_creation, _references, _indexes):
         for table in tables:
-            for is_postgres, text in part(table, table.declaration or Declaration()):
+            for is_postgres, text in part(
+                table, with_not_nulls(table.declaration or Declaration(), table.sql)
+            ):
                 if is_postgres != was_postgres:
                     yield f"\\dialect {'postgres' if is_postgres else 'partiql'}\n"
                 was_postgres = is_postgres
