@@ -33,7 +33,7 @@ from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
 from stele.rules.table import IndexDefinition
 from stele.rules.writes import check_revision
-from storage.commands import Operation, SignedOperation, Transact
+from storage.commands import Operation, SignedOperation, Transact, encode_command
 from storage.errors import TableDropped, TableUnknown
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
@@ -201,6 +201,7 @@ class Transaction:
             steps += (Writes(self._writes.end_step(), len(self._statements)),)
         if len(steps) >= STEPS_MAX:
             raise TransactionTooLarge(f"a transaction may have {STEPS_MAX} steps: split it")
+        self.grow(len(encode_command(command)))
         if not table.active:
             self._writes.forget(table.name)
         indexes = {
@@ -217,6 +218,7 @@ class Transaction:
         if not isinstance(last, kinds) or last.table != table or any(self._writes.of_step(self._writes.step)):
             return None
         self.pending = replace(self._pending, steps=self._pending.steps[:-1])
+        self._size_bytes -= len(encode_command(last))
         return last
 
     def copy_writes(self, tables: Collection[str]) -> Written:

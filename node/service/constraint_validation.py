@@ -110,7 +110,7 @@ class Validation:
         """
         self.table = entry.name
         self.subject: object = None
-        """What is validated, if that does not depend on uncommitted writes. Another request can resume it."""
+        """What is validated, for a request that resumes it; None if it cannot be resumed."""
         self._wanted = wanted = rules_in(entry)
         unproven = _unproven(before, wanted or Declaration())
         self._entry = replace(
@@ -135,6 +135,10 @@ class Validation:
         self._after: str | None = ""
         self.seq = view.seq
         """The block as of which all documents obey the new declaration, once the table scan is done."""
+
+    @property
+    def unique_values(self) -> int:
+        return self._holders.count
 
     def is_done(self, view: View) -> bool:
         return self._after is None and self.seq >= view.seq

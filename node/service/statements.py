@@ -383,7 +383,7 @@ class Statements:
     def _check_moves(self, transaction: Transaction, writes: Sequence[Write]) -> None:
         """Raise Problem if a change of primary key (a delete, then a put) moves a row out of a hold."""
         moves = [(old, new) for old, new in pairwise(writes) if old.document is None and new.document]
-        if not moves:
+        if not moves or transaction.is_new(moves[0][0].table):
             return
         ledger, table, store = transaction.view.ledger, moves[0][0].table, self.views.store
         transaction.remember_key(CATALOGUE_TABLE, table)  # A hold that is placed later fails the commit.

@@ -533,6 +533,8 @@ async def roll_back_session(
         "signature-invalid",
         "idempotency-key-reused",
         "idempotency-key-expired",
+        "rule-refused",
+        "check-incomplete",
     ),
 )
 async def commit_session(
@@ -614,6 +616,9 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
         "transaction-too-large",
         "constraint-violation",
         "write-once",
+        "unique-violation",
+        "rule-refused",
+        "check-incomplete",
         "query-invalid",
         "query-too-large",
     ),
@@ -630,6 +635,9 @@ async def query_session(
 
     In the dialect "postgres", a statement reports violated constraints at once, and `Accept:
     application/x-ndjson` streams the rows of a query.
+
+    CREATE, ALTER and DROP take effect at the commit, and the transaction's later statements see them. After
+    503 check-incomplete, here or at the commit, repeat the request to continue the check of a table.
     """
     asked, _ = await parse_statement(call, bodies, QueryBody)
     async with transactions.of(call, query) as transaction:
@@ -641,7 +649,13 @@ async def query_session(
         if in_lines and not writes(asked):
             run = partial(statements.stream, sender, transaction.view, ask, transaction=transaction)
             return await streamed(call, config.node_id, run)
-        return answer_rows(call, await statements.run_in(sender, transaction, ask), in_lines=in_lines)
+        try:
+            done = await statements.run_in(sender, transaction, ask)
+        except Problem as problem:
+            if problem.slug == "check-incomplete":
+                transaction.step -= 1  # The client repeats the request as it is.
+            raise
+        return answer_rows(call, done, in_lines=in_lines)
 
 
 @ROUTES(

@@ -14,7 +14,9 @@ from node.access.roles import require
 from node.ledger.committer import Submit
 from node.ledger.pending import Definition, Writes
 from node.ledger.transaction import Transaction
-from node.service.schema.declaring import Declaring
+from node.problems import Problem
+from node.service.schema.contexts import with_placed_context
+from node.service.schema.declaring import Declaring, check_deadline_s
 from node.service.sender import Sender
 from node.service.writer import Signatures, Stamp, Writer, check_permissions, explained
 from stele.rules.declaration import Declaration
@@ -41,37 +43,48 @@ class Committing:
         A caller that holds a lock of tables passes its `locked` submit. Raises Problem if a concurrent write
         breaks a new rule, and what reading and committing raise.
         """
-        writer, transaction, ledger = self.writer, self.transaction, self.transaction.view.ledger
+        writer, transaction = self.writer, self.transaction
+        until_s = asyncio.get_running_loop().time() + limits.QUERY_TIMEOUT_S
+        if signed and any(isinstance(each, Writes) for each in transaction.pending.steps):
+            raise Problem("unsupported", "signed writes must follow all definitions of their transaction")
         for table in transaction.tables_written:
             transaction.remember_key(CATALOGUE_TABLE, table)
         draft = transaction.draft(self.sender.principal.name, writer.stamps, signed)
-        if context and transaction.only_defines:
+        if transaction.only_defines:
             context = b""  # A context describes documents, and is stored in their block.
         draft = await writer.prepare(replace(draft, table_ids=()), stamp, context=context)
         validations = [each.validation for each in transaction.pending.validated]
-        tables = {name for each in validations for name in (each.table, *each.targets)}
-        is_stored = any(map(transaction.snapshot.table, tables))
-        outcome: Outcome | None = self._conflict(draft)
-        command: Command = draft
-        if outcome is None:
-            await self.declaring.catch_up(self.sender, transaction, is_first=True)
-            await self.sender.check()
-            self._check_permissions()
-            is_locking = is_stored and locked is None
-            async with (
-                writer.committer.locked(ledger, tables) if is_locking else nullcontext(locked) as submit
-            ):
-                checked_seq = writer.store.view(ledger).seq
-                outcome = self._conflict(draft)
-                if outcome is None:
-                    await self.declaring.catch_up(self.sender, transaction, is_first=False)
-                    command = self._command(draft, checked_seq, tables)
-                    outcome = await self._submit(command, submit)
+        try:
+            command, outcome = await self._validate_and_submit(draft, locked)
+        except Problem:
+            if draft.tx not in writer.sessions:  # An open transaction may go on with its validations.
+                self.declaring.keep(validations)
+            raise
         if isinstance(outcome, Refused):
             self.declaring.keep(validations)
             return command, explained(outcome, draft)
-        await self._await_indexes()
+        if isinstance(command, Steps):
+            await self._await_indexes(until_s)
         return command, outcome
+
+    async def _validate_and_submit(self, draft: Transact, locked: Submit | None) -> tuple[Command, Outcome]:
+        sender, transaction, deadline_s = self.sender, self.transaction, check_deadline_s()
+        if conflict := self._conflict(draft):
+            return draft, conflict
+        await self.declaring.catch_up(sender, transaction, deadline_s, is_first=True)
+        await sender.check()
+        self._check_permissions()
+        validations = [each.validation for each in transaction.pending.validated]
+        tables = {name for each in validations for name in (each.table, *each.targets)}
+        needs_lock = locked is None and any(map(transaction.snapshot.table, tables))
+        lock = self.writer.committer.locked(draft.ledger, tables) if needs_lock else nullcontext(locked)
+        async with lock as submit:
+            if conflict := self._conflict(draft):
+                return draft, conflict
+            checked_seq = self.writer.store.view(draft.ledger).seq
+            await self.declaring.catch_up(sender, transaction, deadline_s, is_first=False)
+            command = self._command(draft, checked_seq, tables)
+            return command, await self._submit(command, submit)
 
     def _conflict(self, draft: Transact) -> Refused | None:
         """The refusal if something that the transaction has read is no longer current."""
@@ -98,7 +111,7 @@ class Committing:
         if is_single and isinstance(only, Definition) and not any(transaction.pending.indexes.values()):
             return replace(only, tx=draft.tx, at=draft.at)
         checked = {"checked_seq": checked_seq, "checked_tables": tuple(sorted(tables))}
-        return replace(Steps(*astuple(draft)), steps=tuple(steps), **checked)
+        return with_placed_context(replace(Steps(*astuple(draft)), steps=tuple(steps), **checked))
 
     def _counters(self) -> list[StartCounter]:
         """The steps that store the counters of new tables."""
@@ -120,10 +133,9 @@ class Committing:
             raise LedgerImporting(command.ledger)
         return await writer.submit_once(command, submit)
 
-    async def _await_indexes(self) -> None:
+    async def _await_indexes(self, until_s: float) -> None:
         """Wait a while for the builds of indexes, because statements know only the indexes that are ready."""
         clock, ledger = asyncio.get_running_loop().time, self.transaction.view.ledger
-        until_s = clock() + limits.QUERY_TIMEOUT_S
 
         def is_building(table: str, name: str) -> bool:
             state = self.writer.store.machine.ledgers.get(ledger)

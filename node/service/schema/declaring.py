@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
+from weakref import WeakSet
 
 from msgspec import structs
 
@@ -29,8 +30,24 @@ from stele.rules.table import IndexDefinition, TableEntry
 CHECK_TIMEOUT_S = 20.0
 """How long one request may validate a table's documents. Repeating the request resumes the validation."""
 
-VALIDATIONS_KEPT_MAX = 2
+VALIDATIONS_KEPT_MAX = 32
 """The most validations of uncommitted definitions that a leader keeps for resuming."""
+
+UNIQUE_VALUES_TOTAL_MAX = 3 * UNIQUE_VALUES_MAX
+"""The most values that all validations of unique indexes keep together, also for open transactions."""
+
+
+def check_deadline_s() -> float:
+    """The end of the time for the validations of a request that begins now."""
+    return asyncio.get_running_loop().time() + CHECK_TIMEOUT_S
+
+
+@dataclass
+class Checks:
+    """The validations of one request. If it fails, its repetition resumes all of them."""
+
+    deadline_s: float = field(default_factory=check_deadline_s)
+    validations: list[Validation] = field(default_factory=list)
 
 
 @dataclass
@@ -41,6 +58,7 @@ class Declaring:
 
     def __post_init__(self) -> None:
         self._unfinished: dict[object, Validation] = {}
+        self._unique = WeakSet[Validation]()
 
     async def validate(
         self,
@@ -50,48 +68,55 @@ class Declaring:
         tested: TableEntry,
         index: IndexDefinition | None = None,
         added: tuple[str, ...] = (),
+        request: Checks | None = None,
     ) -> Validation:
         """Check the snapshot and the buffered writes against the rules that `tested` adds, or an index."""
         pending, base = transaction.pending, transaction.snapshot
         validation = Validation(transaction.view, rules_in(before), tested, unique=index, added=added)
         written = transaction.copy_writes([tested.name, *validation.targets])
         view = WrittenView(base, pending, written, base.seq)
-        if not written:
-            ids = [view.id_of(each) for each in (tested.name, *sorted(validation.targets))]
-            validation.subject = (
-                base.ledger_id,
-                *ids,
-                before,
-                tested,
-                added,
-                index and (index.name, index.fields),
-            )
-            kept = self._unfinished.pop(validation.subject, None)
-            validation = kept if kept is not None and kept.seq <= base.seq else validation
-        deadline_s = asyncio.get_running_loop().time() + CHECK_TIMEOUT_S
-        with self._explained(sender, validation, view.ledger):
-            async with sender.unless_gone():
-                await self._check_own(validation, view)
-                while not validation.is_done(view):
-                    await self._step(validation, view, deadline_s)
+        request = request or Checks()
+        names = tested.name, *sorted(validation.targets)
+        validation.subject = subject = (
+            base.ledger_id,
+            *[None if transaction.is_new(each) else view.id_of(each) for each in names],
+            *[(each.name, each.declaration, each.sql) for each in (before, tested)],
+            added,
+            index and (index.name, index.fields),
+            *[hash(frozenset(written.get(each, {}).items())) for each in names],
+        )
+        if (kept := self._unfinished.pop(subject, None)) is not None and kept.seq <= base.seq:
+            validation = kept
+        request.validations.append(validation)
+        try:
+            with self._explained(sender, validation, view.ledger):
+                async with sender.unless_gone():
+                    await self._check_own(validation, view)
+                    while not validation.is_done(view):
+                        await self._step(validation, view, request.deadline_s)
+        except Problem:
+            self.keep(request.validations)
+            raise
         transaction.pending = replace(
             pending, validated=(*pending.validated, Validated(validation, pending, written))
         )
         return validation
 
-    async def catch_up(self, sender: Sender, transaction: Transaction, *, is_first: bool) -> None:
+    async def catch_up(
+        self, sender: Sender, transaction: Transaction, deadline_s: float, *, is_first: bool
+    ) -> None:
         """Validate the writes that others have committed since the last validation.
 
         A unique index is checked against all of the transaction's writes, and other rules against the writes
         before their definition. Call it first without the lock of the tables, and then with it.
         """
-        deadline_s = asyncio.get_running_loop().time() + CHECK_TIMEOUT_S
         store, ledger, final = self.writer.store, transaction.view.ledger, transaction.pending
         for validation, pending, written in final.validated:
             if validation.unique is not None:
                 if final.indexes.get((validation.table, validation.unique.name)) is not validation:
                     continue
                 pending, written = final, transaction.copy_writes([validation.table])
+                validation.subject = None if written else validation.subject
             own_restarts = -1 if is_first and validation.unique else validation.restarts
             with self._explained(sender, validation, ledger):
                 while True:
@@ -112,8 +137,6 @@ class Declaring:
 
     async def _check_own(self, validation: Validation, view: WrittenView) -> None:
         own = view.own(validation.table)
-        if own:
-            validation.subject = None
         for start in range(0, len(own), limits.QUERY_PAGE_ROWS):
             async with self.writer.reads.slice():
                 validation.check(view, own[start : start + limits.QUERY_PAGE_ROWS])
@@ -121,12 +144,24 @@ class Declaring:
     async def _step(self, validation: Validation, view: WrittenView, deadline_s: float) -> None:
         async with self.writer.reads.slice():
             validation.step(view, self.writer.store.journal(view.ledger), view.id_of(validation.table))
+        if validation.unique is not None:
+            self._check_memory(validation, validation.unique)
         if not validation.is_done(view) and asyncio.get_running_loop().time() > deadline_s:
             detail = (
                 f"not all documents of table {validation.table!r} are checked yet, and nothing was changed: "
                 "repeat the request, which continues the check"
             )
             raise Problem("check-incomplete", detail)
+
+    def _check_memory(self, validation: Validation, index: IndexDefinition) -> None:
+        def is_full() -> bool:
+            return sum(each.unique_values for each in self._unique) > UNIQUE_VALUES_TOTAL_MAX
+
+        self._unique.add(validation)
+        if is_full():
+            self._unfinished.clear()
+        if is_full():
+            raise TooManyValues(index.name)
 
     @contextmanager
     def _explained(self, sender: Sender, validation: Validation, ledger: str) -> Iterator[None]:
@@ -135,9 +170,6 @@ class Declaring:
         unchanged = f"table {table!r} was not changed"
         try:
             yield
-        except Problem:
-            self.keep([validation])
-            raise
         except InvalidDocument as invalid:
             validation.subject, cause = None, invalid.cause
             what = (

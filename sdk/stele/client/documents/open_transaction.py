@@ -8,7 +8,7 @@ import time
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from contextlib import aclosing, nullcontext, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import partial
 from itertools import count, pairwise, repeat
@@ -172,6 +172,8 @@ class Transaction:
         self._steps = count(1)
         self._sending = asyncio.Lock()
         """Held while the transaction begins or sends a write, so that steps arrive in order."""
+        self._defines = False
+        """Whether it has sent a definition. The leader may then need several requests to check a table."""
         self._takes_puts = False
         """Whether the leader accepts buffered puts inside a query request or a commit request."""
         self._buffered: dict[tuple[str, str], bytes] = {}
@@ -429,6 +431,7 @@ class Transaction:
             path = f"{self._ledger_path}/sessions"
             headers = {PROPOSED_ID: self._proposed_id} if self._proposed_id else None
             request = Request("POST", path, None, body, headers, attempt_timeout_s=timeout_s, only_reads=True)
+            request = replace(request, checks_table=self._defines)
             answer, begun = await self._request(request, _begun, writes=writes)
             self._id = begun.session
             self._read_seq = self.begun_seq = begun.read_seq
@@ -553,6 +556,7 @@ class Transaction:
         statement = members["statement"]
         writes = may_change(statement)
         self.reads.statements.add(statement)
+        self._defines = self._defines or (writes and first_word(statement) in DEFINING)
         answer = None if self._id else await self._begin(members if statement else {}, writes=writes)
         if answer is not None:
             return read(answer)
@@ -721,6 +725,8 @@ class Transaction:
         request = Request(
             "POST", f"{self.path}/commit", body=self._commit_body, only_reads=self.state.only_reads
         )
+        if self._defines:
+            request = replace(request, checks_table=True, attempt_timeout_s=QUERY_TIMEOUT_S)
         try:
             response = await self._send(request)
             answer = response.decode(SessionCommitted)
@@ -775,6 +781,7 @@ class Transaction:
             repeat=method in ("PUT", "DELETE"),
             attempt_timeout_s=QUERY_TIMEOUT_S if method == "POST" else ATTEMPT_TIMEOUT_S,
             only_reads=True,  # The ledger does not change before the commit.
+            checks_table=self._defines and suffix == "/query",
             step=step,
         )
 
