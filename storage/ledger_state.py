@@ -305,7 +305,8 @@ class LedgerState:
 
     def take_entry(self, seq: int, entry: TableEntry) -> TableState:
         """Create or update a table's in-memory state from `entry`, a validated definition in block `seq`."""
-        self._references = None
+        if self._references is not None:
+            self._references = self._references.with_entry(entry)
         table = self.tables.get(entry.name)
         if table is not None and not entry.is_creation:
             table.take(entry)
@@ -322,16 +323,20 @@ class LedgerState:
         )
         return self.tables[entry.name]
 
-    def note_indexes(self) -> None:
-        """Recompute which indexes writes must maintain. Call when a table's indexes have changed.
+    def note_indexes(self, *tables: TableState) -> None:
+        """Recompute which indexes writes must maintain. Call it for tables whose indexes have changed.
 
         An import maintains none until its end, unless it has `indexes_ahead`.
         """
         are_kept = self.phase == "live" or self.row.indexes_ahead
-        for table in self.tables.values():
+        self.indexed = {**self.indexed}  # Background work may be iterating over it.
+        for table in tables:
             found = table.indexes.values() if are_kept else ()
             table.kept_indexes = tuple([each for each in found if each.is_kept])
-        self.indexed = {name: table for name, table in self.tables.items() if table.kept_indexes}
+            if table.kept_indexes:
+                self.indexed[table.name] = table
+            else:
+                self.indexed.pop(table.name, None)
 
     def check_not_deleted(self) -> None:
         """Raises LedgerUnknown if the ledger was deleted: missing rows would look like damage."""

@@ -136,8 +136,11 @@ INDEX_BUILD_DOCUMENTS = 256
 INDEX_BUILD_SIZE_BYTES = 1 << 20
 """The limit on the total size of the documents in one index build step, so that it takes milliseconds."""
 
-STEPS_MAX = 2_000
-"""The most steps of a transaction. Every replica applies them twice, without a pause."""
+STEPS_MAX = 1_500
+"""The most steps of a transaction. Every replica applies them twice without a pause, in up to a second."""
+
+RUN_SIZE_BYTES_MAX = 8 << 20
+"""The most bytes that the steps of a transaction store. A short step can store a table's large entry."""
 
 RUN_BUILD_DOCUMENTS = 8 * INDEX_BUILD_DOCUMENTS
 """About how many documents the steps of one transaction add to new indexes at once."""

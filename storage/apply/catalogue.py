@@ -358,7 +358,7 @@ def end_indexes(state: LedgerState, transition: Transition, table: TableState, b
 
 def begin_indexes(state: LedgerState, transition: Transition, table: TableState) -> None:
     """Turn on index maintenance for writes to a table, and start its index change log if it has none."""
-    state.note_indexes()
+    state.note_indexes(table)
     if table.index_log == NO_LOG:
         transition.indexes.begin_log(table, state.size - 1)
 

@@ -27,6 +27,7 @@ from storage.index.survey import Survey
 from storage.ledger_state import LedgerState, TableState
 
 _HEAD_SIZE_BYTES = rows.REVISION_HEAD_SIZE_BYTES
+_SEARCHED_PER_DOCUMENT = 64
 
 
 @dataclass(slots=True)
@@ -49,11 +50,13 @@ class _Part:
 
 def build(state: LedgerState, transition: Transition, table: TableState, index: Index) -> None:
     """Builds the next part of an index, within the limits of one command."""
-    if state.run is not None and table.revisions:
+    if state.run is not None and table.last_seq:
         if state.run.build_documents_left <= 0:
             transition.indexes.set_progress(index, index.progress)
             return
-        state.run.build_documents_left -= min(table.revisions, limits.INDEX_BUILD_DOCUMENTS)
+        # A build also searches all revisions of the entry, each at a small part of a document's cost.
+        searched = len(transition.revision_rows) // _SEARCHED_PER_DOCUMENT
+        state.run.build_documents_left -= min(table.revisions, limits.INDEX_BUILD_DOCUMENTS) + searched
     if not index.progress.after:
         # It sees all documents before the index is ready. Readers of a former build keep theirs.
         index.survey = Survey(len(index.definition.fields))
@@ -95,7 +98,7 @@ def give_up(
     transition.indexes.forget(index, progress)
     if progress.state == "dropped":
         state.dropped_indexes.add((index.table, index.number))
-    state.note_indexes()
+    state.note_indexes(table)
     if not table.kept_indexes:
         transition.indexes.forget_log(table)
 
@@ -139,7 +142,7 @@ def _next_documents(
     found: list[tuple[str, bytes, bytes]] = []
     key_in_place = slice(len(table.revisions_prefix), -1 - keys.REVISION_SUFFIX_SIZE_BYTES)
     rows_left, size_bytes_left = limits.INDEX_BUILD_DOCUMENTS, limits.INDEX_BUILD_SIZE_BYTES
-    for place, revision in newest_revisions(transition, table, after):
+    for place, revision in newest_revisions(transition, table, after) if table.last_seq else ():
         if not rows_left or size_bytes_left <= 0:
             return found, after
         rows_left -= 1

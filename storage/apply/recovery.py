@@ -55,6 +55,25 @@ def load_without_map(disk: Disk, name: str, row: rows.LedgerRow) -> LedgerState:
     return _load(disk, name, row, None)
 
 
+def load_for_trial(disk: Disk, live: LedgerState, changing: Iterable[str]) -> LedgerState:
+    """A second state of a ledger, in which only the tables named in `changing` may be changed.
+
+    It shares the other tables with `live`, so that its cost does not grow with their number. The disk must
+    have all changes of `live`. Raises InvariantBroken.
+    """
+    state, _ = _load_end(disk, live.name, live.row, None)
+    state.tables, state.indexed = {**live.tables}, live.indexed
+    state.content_size_bytes = live.content_size_bytes
+    copies = []
+    for each in filter(None, map(live.tables.get, changing)):
+        use = each.last_seq, each.documents, each.revisions, each.size_bytes
+        table = state.tables[each.name] = TableState(each.name, each.number, live.row, each.entry, *use)
+        _load_indexes(disk, table)
+        copies.append(table)
+    state.note_indexes(*copies)
+    return state
+
+
 def load_journals(disk: Disk) -> dict[str, tuple[int, JournalTree]]:
     """Load each ledger's number and journal tree, but no state map. Raises InvariantBroken."""
     return _for_each_ledger(disk, lambda name, row: (row.number, _load_journal(disk, name, row.number)[0]))
@@ -93,7 +112,10 @@ def _load_journal(disk: Disk, name: str, number: int) -> tuple[JournalTree, rows
     return tree, end
 
 
-def _load(disk: Disk, name: str, row: rows.LedgerRow, cache: NodeCache | None) -> LedgerState:
+def _load_end(
+    disk: Disk, name: str, row: rows.LedgerRow, cache: NodeCache | None
+) -> tuple[LedgerState, rows.JournalEnd]:
+    """A ledger's state without its tables, and the stored end of its journal."""
     number = row.number
     tree, end = _load_journal(disk, name, number)
     last_header = stored_block(disk, number, end.size - 1).header
@@ -110,6 +132,11 @@ def _load(disk: Disk, name: str, row: rows.LedgerRow, cache: NodeCache | None) -
     state.replayed = end.replayed
     state.sealed = end.sealed
     state.unsealed_from = end.size
+    return state, end
+
+
+def _load(disk: Disk, name: str, row: rows.LedgerRow, cache: NodeCache | None) -> LedgerState:
+    state, end = _load_end(disk, name, row, cache)
     _load_tables(disk, state)
     state.written_at = find_written_at_us(disk, state) if end.written_at is None else end.written_at
     _load_dropped_indexes(disk, state)
@@ -179,7 +206,7 @@ def _load_tables(disk: Disk, state: LedgerState) -> None:
             replaced = replaced_table(disk, state.row, number)
             if replaced.entry.erase_after_days is not None:
                 state.replaced[replaced.id] = replaced
-    state.note_indexes()
+    state.note_indexes(*state.tables.values())
 
 
 def _load_dropped_indexes(disk: Disk, state: LedgerState) -> None:

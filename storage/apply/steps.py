@@ -19,7 +19,7 @@ from storage import keys, limits
 from storage.apply.appending import append_block
 from storage.apply.catalogue import CatalogueChange, change_entry
 from storage.apply.index_roots import BY_CLUSTER
-from storage.apply.recovery import load_without_map
+from storage.apply.recovery import load_for_trial
 from storage.apply.transact import commit, commit_updates, earlier_outcome, refusal
 from storage.apply.transition import Transition
 from storage.commands import (
@@ -37,8 +37,14 @@ from storage.commands import (
 )
 from storage.errors import InvariantBroken
 from storage.index.definition import BEGUN, RESTORING, VALIDATED, Index, Progress
-from storage.ledger_state import LedgerState, Run
+from storage.ledger_state import CATALOGUE_TABLE, LedgerState, Run
 from storage.outcomes import Committed, Outcome, Refused, StepRefused, located
+
+_TOO_LARGE = Refused(
+    "rule-refused",
+    f"a transaction may store {limits.RUN_SIZE_BYTES_MAX} bytes, and each definition stores all of its "
+    "table's definition again: split it",
+)
 
 
 def apply_steps(state: LedgerState, transition: Transition, command: Steps) -> Committed | Refused:
@@ -74,16 +80,25 @@ def _trial_refusal(state: LedgerState, transition: Transition, command: Steps) -
         return None
     trial = Transition(transition.disk, transition.at)
     trial.legacy = transition.legacy
-    return _refused(_run(load_without_map(transition.disk, state.name, state.row), trial, command))
+    changing = [CATALOGUE_TABLE, state.counters_name, state.roots_name]
+    for step in (*command.steps, command):
+        changing += (
+            [each.table for each in (*step.operations, *step.system)]
+            if isinstance(step, Transact)
+            else [step.table]
+        )
+    return _refused(_run(load_for_trial(transition.disk, state, dict.fromkeys(changing)), trial, command))
 
 
 def _run(state: LedgerState, transition: Transition, command: Steps) -> Committed | StepRefused:
     """Apply the steps, and then the command's own writes, up to the first refusal."""
     first_seq, at = state.size, state.next_at(transition.at)
+    size_bytes_max = state.content_size_bytes + limits.RUN_SIZE_BYTES_MAX
     state.run = run = Run(at, limits.RUN_BUILD_DOCUMENTS)
     try:
         for place, step in enumerate(command.steps):
-            if refused := _apply(state, transition, run, command, step):
+            refused = _apply(state, transition, run, command, step)
+            if refused := refused or (_TOO_LARGE if state.content_size_bytes > size_bytes_max else None):
                 return replace(located(refused, "" if isinstance(step, Transact) else step.table), step=place)
         own = replace(command, conditions=(), read_seq=None, table_ids=())
         outcome = commit(state, transition, own, range(len(own.operations)))

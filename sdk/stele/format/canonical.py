@@ -179,7 +179,7 @@ def may_be_plain(text: bytes) -> bool:
     return _POINT not in text and text.isascii()
 
 
-def _is_plain(value: dict[object, object] | list[object], depth: int) -> bool:
+def _is_plain(value: dict[object, object] | Sequence[object], depth: int) -> bool:
     """Whether msgspec is known to encode the value exactly as RFC 8785 requires."""
     if depth > JSON_DEPTH_MAX:
         return False
@@ -194,7 +194,7 @@ def _is_plain(value: dict[object, object] | list[object], depth: int) -> bool:
             continue
         if type(item) is int:
             is_plain = -INTEGER_MAX <= item <= INTEGER_MAX
-        elif type(item) is dict or type(item) is list:
+        elif type(item) is dict or type(item) is list or type(item) is tuple:
             is_plain = _is_plain(item, depth + 1)
         elif type(item) is float:
             is_plain = _settled_float(item) is item and _is_written_alike(item)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from bisect import insort
+from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import copy
 from typing import Any, NamedTuple, Protocol
 
 from msgspec.structs import replace
@@ -119,16 +122,16 @@ def new_targets(before: Defined | None, after: Defined) -> set[str]:
 
 
 class References:
-    """The foreign keys among a ledger's active tables. Build it again after the catalogue changes."""
+    """The foreign keys among a ledger's active tables."""
 
     def __init__(self, entries: Iterable[TableEntry], *, is_whole: bool = True) -> None:
         """Collect the foreign keys in the tables' catalogue entries.
 
         Pass `is_whole=False` if `entries` lacks some tables. Foreign keys to those tables are not checked.
         """
-        self._all = entries = [*entries]
-        self._entries = {each.name: each for each in entries if each.state == "active"}
-        self.keeping_keys = {each.table for entry in entries for each in keys_of(entry)}
+        self._all: dict[str, TableEntry] = {}
+        self._entries: dict[str, TableEntry] = {}
+        self.keeping_keys: Counter[str] = Counter()
         """The tables that foreign keys refer to. INSERT cannot reuse the keys of their erased documents.
 
         Foreign keys of dropped tables count too, because UNDROP restores them.
@@ -139,11 +142,40 @@ class References:
 
         Keys that refuse deletes come first.
         """
-        for _, entry in sorted(self._entries.items()):
-            for each in keys_of(entry):
-                self.referrers.setdefault(each.table, []).append((entry, each))
-        for found in self.referrers.values():
-            found.sort(key=lambda referrer: isinstance(referrer[1], ForeignKey))
+        for entry in entries:
+            self._add(entry)
+
+    def with_entry(self, entry: TableEntry) -> References:
+        """A copy in which `entry` replaces the entry of its name. It does not read the other entries."""
+        found = copy(self)
+        found._all, found._entries, found.referrers = {**self._all}, {**self._entries}, {**self.referrers}
+        found.keeping_keys = self.keeping_keys.copy()
+        if (before := self._all.get(entry.name)) is not None:
+            found._remove(before)
+        found._add(entry)
+        return found
+
+    def _add(self, entry: TableEntry) -> None:
+        self._all[entry.name] = entry
+        if entry.state == "active":
+            self._entries[entry.name] = entry
+        for each in keys_of(entry):
+            self.keeping_keys[each.table] += 1
+            if entry.state == "active":
+                # A new list, because copies share the old one.
+                referrers = self.referrers[each.table] = [*self.referrers.get(each.table, ())]
+                insort(
+                    referrers, (entry, each), key=lambda one: (isinstance(one[1], ForeignKey), one[0].name)
+                )
+
+    def _remove(self, entry: TableEntry) -> None:
+        self._entries.pop(entry.name, None)
+        for each in keys_of(entry):
+            self.keeping_keys[each.table] -= 1
+            if not self.keeping_keys[each.table]:
+                del self.keeping_keys[each.table]
+            if others := [one for one in self.referrers.pop(each.table, ()) if one[0] is not entry]:
+                self.referrers[each.table] = others
 
     def referring(self, entry: TableEntry, key: str, document: Mapping[str, Any] | None) -> Referring | None:
         """The foreign key targets of a valid document in its stored form, or None if it has none."""
@@ -188,7 +220,7 @@ class References:
     def check_entry(self, after: TableEntry) -> None:
         """Raise RuleBroken if a table's new definition breaks a foreign key from or to the table."""
         before = self._entries.get(after.name)
-        check_labels(before, after, self._all)
+        check_labels(before, after, self._all.values())
         for entry, reference in self.referrers.get(after.name, ()):
             if before is None or entry.name == after.name:
                 continue

@@ -158,6 +158,25 @@ def test_an_undrop_restores_its_unique_indexes_within_the_run(driver: Driver) ->
     committed(outcomes[1])
 
 
+def test_a_run_leaves_the_rest_of_its_builds_to_the_background(driver: Driver, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "RUN_BUILD_DOCUMENTS", 3)
+    fill(driver, "cars", 3)
+    indexes = [driver.create_index("cars", name, name, unique=True) for name in "mn"]
+    created_seq = committed(driver.one(steps(driver, *indexes, checked=["cars"]))).seq
+    driver.reopen()
+    assert refused(driver.one(driver.transact(driver.put("cars", "x", {"n": 1})))).reason == "overloaded"
+    driver.one(BuildIndex(LEDGER, "cars", created_seq))
+    assert [each.state for each in driver.store.view(LEDGER).indexes("cars")] == ["ready"] * 2
+
+
+def test_a_run_that_stores_too_much_is_split(driver: Driver, monkeypatch) -> None:
+    monkeypatch.setattr(limits, "RUN_SIZE_BYTES_MAX", 400)
+    tables = [driver.create_table(f"t{number}") for number in range(12)]
+    assert refused(driver.one(steps(driver, *tables))).reason == "rule-refused"
+    for part in (tables[:6], tables[6:]):
+        committed(driver.one(steps(driver, *part)))
+
+
 def test_a_run_does_not_get_around_the_rules_of_a_table(driver: Driver) -> None:
     driver.create("held", "once")
     fill(driver, "once", 1)
