@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.qldb.strand import Strands
+from stele.client import SteleError
 from stele.common.errors import InputError
 from stele.journal import Until, import_export
 from stele.rules.declaration import Declaration, Field
@@ -102,6 +103,21 @@ def test_the_tables_of_a_run_have_distinct_ids_for_qldb(pair):
         assert strands.table_of(pair.name, strands.table_id(view, name)) == view.table(name).id
 
 
+def test_a_context_stays_with_the_documents_of_its_transaction(pair):
+    def commit(*statements):
+        transaction = pair.old.with_context({"user": "ann"}).begin()
+        for each in statements:
+            transaction.query(each)
+        transaction.commit()
+
+    write, define = "INSERT INTO t VALUE {'n': 1}", "CREATE TABLE u"
+    with pytest.raises(SteleError, match="move the writes together"):
+        commit(write, define, write)
+    commit(write, write, define)
+    keys = pair.old.query("SELECT VALUE id FROM t BY id")
+    assert [each.context for key in keys for each in pair.old.history("t", key)] == [{"user": "ann"}] * 2
+
+
 @pytest.mark.extended
 def test_the_verifiers_of_the_last_release_accept_a_run(pair, exported, tmp_path, monkeypatch):
     if not shutil.which("node"):
@@ -111,6 +127,7 @@ def test_the_verifiers_of_the_last_release_accept_a_run(pair, exported, tmp_path
     receipts = [
         ledger.receipt("orders", "a"),
         ledger.receipt("orders", "a", as_of_seq=first + 1),
+        ledger.receipt("orders", "a", as_of=ledger.block(first)["header"]["at"]),
         ledger.receipt("orders", "absent"),
         ledger.receipt("notes", "b", history=True),
         *map(ledger.block_receipt, range(first, last + 1)),
