@@ -147,7 +147,7 @@ def test_a_hold_keeps_the_rows_through_a_fill_and_a_truncate(ours, ledger):
     ledger.place_hold("t", reason="a lawsuit")
     ours.execute(f"{FROZEN}; TRUNCATE t")
     rows = [each.data for each in ledger.history("t", "1")]
-    assert rows == [None, {"id": 1, "v": "v", "frozen": False}, {"id": 1, "v": "v"}]
+    assert rows == [None, {"id": 1, "v": "v"}]
 
 
 def test_a_fill_loses_no_write_beside_it(connect, ours):

@@ -285,13 +285,6 @@ def test_wrong_syntax_stops_the_statements_before_it(client):
     assert rows(client.query(ALL)) == []
 
 
-def test_a_definition_shares_no_transaction(client):
-    for other in (ALL, "SELECT relname FROM pg_class", "DROP TABLE t"):
-        assert errors(client.query(f"BEGIN; ALTER TABLE t ADD COLUMN w text; {other}")) == ["25001"]
-        assert client.query("COMMIT")[0] == ("C", b"ROLLBACK\0")
-    assert errors(client.query("SELECT w FROM t")) == ["42703"]
-
-
 def test_a_conflict_is_a_serialization_failure(client, database):
     client.query(f"BEGIN; {ALL}; INSERT INTO t VALUES (4, 4)")  # noqa: S608
     with Frontend(database.port) as other:

@@ -299,7 +299,7 @@ class Conversation:
         except EXPECTED as error:
             await self._registry.close_portal(name)
             is_jdbc = self._session.settings["application_name"] == _JDBC
-            if is_jdbc and (portal.statement.kind is Kind.DEFINITION or portal.statement.verb == "COMMENT"):
+            if is_jdbc and portal.statement.kind is Kind.DEFINITION:
                 raise keeping_connection(refusal_of(error, self._offset)) from error
             raise
         self._channel.send(pg.PortalSuspended() if tag is None else pg.CommandComplete(tag))
