@@ -233,7 +233,6 @@ def test_a_wrong_folder_runs_nothing(stele, apply, books, folder):
         "",
         "BEGIN",
         "COMMIT",
-        "BEGIN; DROP TABLE t; COMMIT",
         "\\quit",
         "UPDATE t SET",
         "-- migrate:up\nSELECT 1;\n-- migrate:down\nDROP TABLE u;",
@@ -379,7 +378,7 @@ def interrupt(single, ledger, folder, monkeypatch):
     def run(text):
         (folder / "1.sql").write_text(text)
         with monkeypatch.context() as patch:
-            patch.setattr(deployment._FileRun, "_complete", die)
+            patch.setattr(deployment._FileRun, "_wait_for_indexes", die)
             with pytest.raises(Killed):
                 asyncio.run(deploy(single, ledger, folder))
 
@@ -411,13 +410,9 @@ def test_a_numbered_file_is_not_skipped(apply, books, folder):
     assert {"first", "second"} <= {each.name for each in books.tables()}
 
 
-def test_a_constraint_whose_index_outlasts_the_statement_warns(apply, books, monkeypatch):
-    """The node ends the statement with `index-building`, before the block that notes the constraint."""
-    load(books, 2)
-    send = deployment._FileRun._send
-
-    async def without_note(run, text, *, is_postgres=False):
-        await send(run, "CREATE UNIQUE INDEX one ON big (id)" if is_postgres else text)
-
-    monkeypatch.setattr(deployment._FileRun, "_send", without_note)
-    assert "not a constraint" in apply(f"{POSTGRES}ALTER TABLE big ADD CONSTRAINT one UNIQUE (id)").err
+def test_a_transaction_of_a_file_defines_all_or_nothing(apply, books):
+    text = "BEGIN; CREATE TABLE u (n int UNIQUE); INSERT INTO u VALUES (1), ({}); COMMIT"
+    assert "u_n_key" in apply(POSTGRES + text.format(1), code=1).err
+    assert "u" not in {each.name for each in books.tables()}
+    apply(POSTGRES + text.format(2))
+    assert sorted(books.query("SELECT VALUE n FROM u")) == [1, 2]

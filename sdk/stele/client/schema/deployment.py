@@ -24,15 +24,13 @@ from stele.client.models import Document, QueryRows
 from stele.client.queries.batches import TOO_LARGE, BatchSize
 from stele.client.queries.postgres import PostgresStatements, Statement
 from stele.client.queries.script import Step
-from stele.client.schema.effects import Effect, Tables, effects_of, has_happened, index_text
+from stele.client.schema.effects import Effect, Tables, effects_of
 from stele.client.schema.files import Script, placed, read_folder
 from stele.client.schema.fills import Fill
 from stele.client.schema.records import Begun, Record, check_unchanged, compare, record_of
 from stele.client.schema.report import SchemaReport
 from stele.common.errors import InputError
-from stele.query.postgres.key_names import unique_names
-from stele.query.postgres.schema_steps import Redeclare
-from stele.query.syntax.schema import CreateIndex, DropIndex, DropTable, quoted
+from stele.query.syntax.schema import CreateIndex, quoted
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire.ledgers import IndexInfo, TableInfo
 from stele.wire.postgres import TextRows
@@ -376,7 +374,7 @@ class _FileRun:
         begun = Begun(following.done_hash, seq, msgspec.json.encode(effects).decode())
         await self._commit(replace(self._record, begun=begun))
         await self._send(step.text, is_postgres=step.is_postgres)
-        await self._complete(effects, seq)
+        await self._wait_for_indexes(effects)
         await self._commit(following)
 
     async def _send(self, text: str, *, is_postgres: bool = False) -> None:
@@ -404,30 +402,13 @@ class _FileRun:
         return False
 
     async def _recover(self, begun: Begun, next_hash: str) -> bool:
-        """Complete a DDL statement that another run began. Returns False if it has had no effect."""
+        """Wait for a DDL statement that another run began. Returns False if it has had no effect."""
         if not await self._take_over(begun):
             return False
         if begun.hash != next_hash:
             raise Conflict(f"statement {self._record.done + 1} has changed since it was applied: restore it")
-        await self._complete(begun.expected(), begun.seq)
+        await self._wait_for_indexes(begun.expected())
         return True
-
-    async def _complete(self, effects: Sequence[Effect], seq: int) -> None:
-        """Apply the remaining changes of an interrupted DDL statement, and wait for its indexes."""
-        tables, _ = await _tables(self._ledger)
-        for each in effects[1:]:
-            if isinstance(each, Redeclare):
-                noted = unique_names(tables[each.table].declaration)
-                for name in unique_names(each.after) - noted:
-                    self._warn(f"PostgreSQL's clients will see {name} as a unique index, not a constraint")
-            match None if has_happened(each, tables, seq) else each:
-                case CreateIndex() as index:
-                    await self._send(index_text(index.table, index))
-                case DropIndex(table, name):
-                    await self._send(f"DROP INDEX {quoted(name)} ON {quoted(table)}")
-                case DropTable(table):
-                    await self._send(f"DROP TABLE {quoted(table)}")
-        await self._wait_for_indexes(effects)
 
     async def _wait_for_indexes(self, effects: Sequence[Effect]) -> None:
         for each in effects:

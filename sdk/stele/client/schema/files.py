@@ -158,8 +158,6 @@ def _units(text: str) -> Iterator[list[Step]]:
                 if transaction:
                     yield transaction
                 transaction = [] if transaction else [step]
-            elif transaction and word in DEFINING:
-                raise UsageError(f"{word} cannot be part of a transaction: move it before BEGIN")
             elif transaction:
                 transaction.append(_checked(step))
             else:
