@@ -8,7 +8,14 @@ from itertools import islice
 
 from stele.query.execute.run import Row
 from stele.query.plan.changes import Change, Updated
-from stele.query.postgres.constraints import NOT_NULL_VIOLATION, Constraints, Unique, Valid, mark_of
+from stele.query.postgres.constraints import (
+    LOOKUPS_AT_ONCE,
+    NOT_NULL_VIOLATION,
+    Constraints,
+    Unique,
+    Valid,
+    mark_of,
+)
 from stele.query.postgres.identity import has_identity, numbered
 from stele.query.postgres.sqlstates import Failed, unsupported_value
 from stele.query.values.model import MISSING, Value
@@ -16,7 +23,6 @@ from stele.query.values.ranges import Range
 from stele.rules.declaration import Declaration
 from stele.rules.keys import document_key
 
-_LOOKUPS_AT_ONCE = 256
 _Stored = tuple[str, Value] | None
 
 
@@ -51,7 +57,7 @@ class Insertion:
         while True:
             group, failure = [], None
             try:
-                for key, document in map(self._proposed, islice(rows, _LOOKUPS_AT_ONCE)):
+                for key, document in map(self._proposed, islice(rows, LOOKUPS_AT_ONCE)):
                     valid = constraints.valid(document)  # Also a row that is left out must be valid.
                     if has_key and key is None:
                         key = document_key(table.declaration, valid.stored)
@@ -68,7 +74,7 @@ class Insertion:
                 )
             if failure is not None:
                 raise failure
-            if len(group) < _LOOKUPS_AT_ONCE:
+            if len(group) < LOOKUPS_AT_ONCE:
                 return
 
     def _resolved(

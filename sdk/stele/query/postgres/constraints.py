@@ -5,7 +5,8 @@ The commit checks them again. A constraint that needs a table the client may not
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from typing import Any, NamedTuple
 
 from stele.format.errors import CanonicalError
@@ -34,6 +35,7 @@ from stele.rules.references import References, Target
 NOT_NULL_VIOLATION = "23502"
 FOREIGN_KEY_VIOLATION = "23503"
 UNIQUE_VIOLATION = "23505"
+LOOKUPS_AT_ONCE = 256
 CHECK_VIOLATION = "23514"
 
 
@@ -132,12 +134,42 @@ class Constraints:
 
     def holder(self, unique: Unique, valid: Valid, row: Row) -> tuple[str, Value] | None:
         """Find the stored (key, document) that the new row `valid` duplicates in a unique index, if any."""
+        return self._holders(unique, [valid], row).get(mark_of(unique, valid.typed))
+
+    def _holders(self, unique: Unique, rows: Iterable[Valid], row: Row) -> dict[object, tuple[str, Value]]:
+        """The stored (key, document) pairs that new rows duplicate in a unique index, by `mark_of`."""
         documents: run.Table = row[0].tables[self.table.name]
-        if (mark := mark_of(unique, valid.typed)) is None or not self.table.may_read:
-            return None
-        wanted = Range(tuple([valid.typed[each] for each in unique.columns]))
-        found = documents.within(unique.name, [wanted], descending=False)
-        return next((each for each in found if mark_of(unique, each[1]) == mark), None)
+        marked = {mark: each.typed for each in rows if (mark := mark_of(unique, each.typed)) is not None}
+        if not marked or not self.table.may_read:
+            return {}
+        wanted = [Range(tuple([typed[each] for each in unique.columns])) for typed in marked.values()]
+        found = documents.within(unique.name, wanted, descending=False)
+        return {mark: each for each in found if (mark := mark_of(unique, each[1])) in marked}
+
+    def _with_holders(
+        self, changes: Iterator[tuple[Change, Valid | None]], uniques: Sequence[Unique], row: Row
+    ) -> Iterator[tuple[Change, Valid | None, Valid | None, Mapping[object, tuple[str, Value]]]]:
+        """Add each change's valid document, and the holders of its unique values, which are read in batches.
+
+        Errors are raised in row order.
+        """
+        at_once = LOOKUPS_AT_ONCE if uniques else 1
+        while True:
+            group, failure, holders = [], None, dict[object, tuple[str, Value]]()
+            try:
+                for change, known in islice(changes, at_once):
+                    valid = None if change.document is MISSING else known or self.valid(change.document)
+                    group.append((change, known, valid))
+            except Failed as error:
+                failure = error
+            for unique in uniques:
+                holders |= self._holders(unique, [valid for _, _, valid in group if valid is not None], row)
+            for each in group:
+                yield *each, holders
+            if failure is not None:
+                raise failure
+            if len(group) < at_once:
+                return
 
     def checked(
         self, changes: Iterable[Change], row: Row, columns: Collection[str] | None
@@ -160,12 +192,11 @@ class Constraints:
         marks: set[object] = set()
         written: set[tuple[str, str | None]] = set()
         targets: dict[Target, None] = {}
-        for change, known in changes:
-            if change.document is MISSING:
+        for change, known, valid, holders in self._with_holders(iter(changes), uniques, row):
+            if valid is None:
                 self._check_deleted()
                 yield change
                 continue
-            valid = known or self.valid(change.document)
             # A new row has its key already. A key that does not fit is reported next.
             key = change.key if known else document_key(self._declaration, valid.stored) or change.key
             self._check_key(key, valid)
@@ -174,7 +205,7 @@ class Constraints:
             if key != change.key:
                 self._check_moved(key, valid, row)
             for unique in uniques:
-                holder, mark = self.holder(unique, valid, row), mark_of(unique, valid.typed)
+                holder = holders.get(mark := mark_of(unique, valid.typed))
                 if (holder is not None and holder[0] != change.key) or (mark is not None and mark in marks):
                     raise unique.violated(self.table, valid.typed)
                 marks.add(mark)
