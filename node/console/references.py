@@ -10,8 +10,8 @@ from node.access.roles import Principal
 from node.api.edge.route import Call
 from node.console.own_api import OwnApi
 from node.console.pages import path_of
-from stele.rules.declaration import Reference
 from stele.rules.keys import derived_key, value_text
+from stele.rules.references import AnyKey, keys_of
 from stele.wire.ledgers import TableInfo
 
 CONSOLE_LINKED_ELEMENTS_MAX = 100
@@ -32,7 +32,7 @@ class Links(NamedTuple):
     """
 
     ledger: str
-    references: Sequence[Reference]
+    references: Sequence[AnyKey]
     block: int | None
     keyed: frozenset[str]
     """The referenced tables with a primary key. In other tables, the referring value is the document key."""
@@ -57,8 +57,7 @@ class Links(NamedTuple):
 async def links_of(call: Call, api: OwnApi, reader: Principal, table: TableInfo, block: int | None) -> Links:
     """Prepare hyperlinks for a table's foreign keys, to the tables that `reader` may read. Raises Refused."""
     ledger = call.names[0]
-    references = () if table.declaration is None else table.declaration.references
-    readable = [each for each in references if reader.may("read", ledger, each.table)]
+    readable = [each for each in keys_of(table) if reader.may("read", ledger, each.table)]
     targets: list[TableInfo] = [
         await api.get(call, "ledgers", ledger, "tables", name, kind=TableInfo, as_of_seq=table.read_seq)
         for name in {each.table for each in readable}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable
+from collections.abc import Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
@@ -34,6 +34,7 @@ class Totals(NamedTuple):
     size_bytes: int
     replaced: tuple[str, str, bytes] | None
     pending: Pending
+    deferrals: Mapping[str, bool]
 
 
 @dataclass(slots=True)

@@ -33,7 +33,7 @@ from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
 from stele.rules.table import IndexDefinition
 from stele.rules.writes import check_revision
-from storage.commands import Operation, SignedOperation, Transact, encode_command
+from storage.commands import Operation, SignedOperation, Steps, Transact, encode_command
 from storage.errors import TableDropped, TableUnknown
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
@@ -120,6 +120,13 @@ class Transaction:
         """The value of now() in PostgreSQL's dialect: the time of the transaction's first such statement."""
         self.numbers: dict[tuple[str, str], int] = {}
         """The next values of the serial columns of new tables, by provisional table id and column."""
+        self.deferrals: Mapping[str, bool] = {}
+        """What SET CONSTRAINTS has chosen: whether a key is deferred, by its name, or by "" for all."""
+        self.hidden_tables: set[str] = set()
+        """The tables that were searched for referencing rows, although the client may not read them."""
+        self.deletes_parents = False
+        """Whether the commit deletes rows whose children the leader has looked for (key_actions.py)."""
+        self.first_seq = view.seq
         self.snapshot = self._view = view
         self._pending = _NO_DEFINITIONS
         self._provisional = 0
@@ -240,7 +247,7 @@ class Transaction:
 
     @property
     def tables_read(self) -> Collection[str]:
-        return self._reads.tables - {CATALOGUE_TABLE}
+        return self._reads.tables - {CATALOGUE_TABLE} - self.hidden_tables
 
     @property
     def tables_written(self) -> Collection[str]:
@@ -504,7 +511,9 @@ class Transaction:
     def set_savepoint(self, number: int) -> None:
         """Set a savepoint, and release those with this number or a higher one."""
         counts = len(self._table_ids), len(self._statements), self._writes.mark()
-        self.savepoints.set(number, Totals(*counts, self._size_bytes, self._replaced, self._pending))
+        self.savepoints.set(
+            number, Totals(*counts, self._size_bytes, self._replaced, self._pending, self.deferrals)
+        )
 
     def roll_back_to(self, number: int) -> bool:
         """Undo all statements since a savepoint, and remove it. False if it is unknown.
@@ -513,7 +522,9 @@ class Transaction:
         """
         if (savepoint := self.savepoints.take(number)) is None:
             return False
-        tables, statements, mark, self._size_bytes, self._replaced, self.pending = savepoint.totals
+        tables, statements, mark, self._size_bytes, self._replaced, self.pending, self.deferrals = (
+            savepoint.totals
+        )
         self._writes.roll_back(mark, savepoint.earlier)
         for table in [*self._table_ids][tables:]:
             del self._table_ids[table]
@@ -553,6 +564,10 @@ class Transaction:
                 "split it"
             )
 
+    def last_writes(self) -> Iterator[tuple[str, str, bytes | None]]:
+        """The table, key and document of each write since the last definition."""
+        return self._writes.of_step(self._writes.step)
+
     def reverses(self, table: str, key: str, document: bytes | None) -> bool:
         """Whether this write deletes a document that the transaction has written, or the other way round."""
         written = self._writes.payloads(table)
@@ -579,7 +594,7 @@ class Transaction:
         refused (condition-failed, read-too-old) if anything in the read set has changed since.
         """
         operations, signatures = [], []
-        for table, key, payload in self._writes.of_step(self._writes.step):
+        for table, key, payload in self.last_writes():
             salt, signature = signed.get((table, key)) or (stamps.salt(), None)
             op: Literal["put", "delete"] = "delete" if payload is None else "put"
             operations.append(Operation(op, table, key, payload or b"", salt))
@@ -589,7 +604,7 @@ class Transaction:
             signatures.append(None)
         salts = [operation.salt for operation in operations]
         information = self._information(len(self._statements), salts)
-        return Transact(
+        return (Steps if self.deletes_parents else Transact)(
             self._view.ledger,
             b"",
             0,

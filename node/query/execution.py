@@ -42,6 +42,7 @@ from stele.query.values.answers import may_have_long_number, portable, types_of
 from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration, Field
+from stele.rules.differences import comparable
 from stele.rules.errors import ConstraintViolated
 from stele.rules.table import TableEntry
 from stele.rules.value_types import Types
@@ -242,7 +243,7 @@ def execute(
     if planned.ignored is not None:
         existing = next(each for each in tables if each.name == planned.ignored.table)
         write_once = existing.entry.write_once_seq is not None
-        for warning in creation_warnings(planned.ignored, existing.declaration, write_once):
+        for warning in creation_warnings(planned.ignored, comparable(existing), write_once):
             context.warn(warning)
     is_limited = ask.refuses_scans or planned.changes is not None or ask.codec == "ion"
     prefers_speed = ask.prefers_speed and not ask.strict  # A join that scans can meet documents that fail.

@@ -33,7 +33,7 @@ from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
 from stele.query.values.names import fold
 from stele.rules.declaration import Declaration
-from stele.rules.references import references_of
+from stele.rules.references import keys_of
 from stele.rules.value_types import Types
 
 STATEMENTS_KEPT = 1_024
@@ -168,11 +168,9 @@ def _has_long_parameters(ask: StatementRequest) -> bool:
 def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
     """Add the tables linked to `named` by foreign keys, which a write in PostgreSQL's dialect checks."""
     names = {each.name for each in named}
-    wanted = names | {link.table for each in named for link in references_of(each.declaration)}
+    wanted = names | {link.table for each in named for link in keys_of(each)}
     return [
-        each
-        for each in tables
-        if each.name in wanted or any(link.table in names for link in references_of(each.declaration))
+        each for each in tables if each.name in wanted or any(link.table in names for link in keys_of(each))
     ]
 
 

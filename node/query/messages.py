@@ -157,6 +157,8 @@ class Write(msgspec.Struct, frozen=True):
     document: bytes | None
     hash: bytes = b""
     undeclared: tuple[str, ...] = ()
+    is_action: bool = False
+    """Whether the leader has added it, as the action of a foreign key."""
 
 
 class Answer(msgspec.Struct, frozen=True, tag=True):

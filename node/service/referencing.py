@@ -12,12 +12,14 @@ from node.problems import Problem
 from node.query.messages import Write
 from node.service.statement_tables import tables_of
 from node.service.stored_refusals import Concealed, without_referrer
+from stele.format.names import table_name
 from stele.query.postgres.key_names import properties_of
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import Declaration, Reference
 from stele.rules.errors import RuleBroken
 from stele.rules.references import keys_of, references_of
 from stele.rules.table import TableEntry
+from storage.journal.blocks import Leaf
 from storage.view import View
 
 _KNOWING: tuple[Permission, ...] = ("read", "write")
@@ -54,8 +56,8 @@ def check_targets(view: View, principal: Principal, before: Declaration | None, 
 def check_actions(transaction: Transaction, writes: Iterable[Write]) -> None:
     """Raise Problem if a transaction both deletes and writes a row whose delete has an action.
 
-    The commit refuses a delete from a table that a `Reference` names. But it sees only the outcome of both writes, and
-    would succeed without the action, such as CASCADE.
+    The commit refuses a delete from a table that a `Reference` names. But it sees only the outcome of both
+    writes, and would succeed without the action, such as CASCADE.
     """
     referrers = transaction.view.references.referrers
     for each in writes:
@@ -66,6 +68,12 @@ def check_actions(transaction: Transaction, writes: Iterable[Write]) -> None:
             if action != "no action" and transaction.reverses(each.table, each.key, each.document):
                 detail = f"ON DELETE {action.upper()} is not supported: update the row instead of deleting it"
                 raise Problem("query-invalid", detail, sqlstate=NOT_SUPPORTED)
+
+
+def acted_tables(view: View, leaves: Iterable[Leaf]) -> set[str]:
+    """The tables that the actions of foreign keys may have written in a transaction with these leaves."""
+    deleted = {table_name(each.table) for each in leaves if each.op != "put"}
+    return {entry.name for table in deleted for entry, _ in view.references.acting(table)}
 
 
 def concealed(problem: Problem) -> Problem:

@@ -74,6 +74,7 @@ from stele.query.syntax.schema import Table
 from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.declaration import Declaration
 from stele.rules.labels import table_labelled
+from stele.rules.references import with_keys
 from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.table import TableEntry
 from storage.errors import BlockUnknown, TableUnknown
@@ -833,7 +834,10 @@ def _described(view: View, table: TableInfo) -> bytes:
         "status": status,
     }
     if table.declaration is not None:
-        described |= {"definitions": definitions_of(table.declaration), "closed": table.declaration.closed}
+        described |= {
+            "definitions": definitions_of(with_keys(table.entry)),
+            "closed": table.declaration.closed,
+        }
     if table.entry.write_once_seq is not None:
         described["writeOnceSeq"] = table.entry.write_once_seq
     return encode(described)

@@ -8,7 +8,6 @@ from collections.abc import Awaitable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, contextmanager, nullcontext
 from dataclasses import dataclass
 from functools import partial
-from itertools import pairwise
 from typing import NamedTuple
 
 from msgspec.json import decode
@@ -22,9 +21,10 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem, idempotency_key_refused
 from node.query.execution import codec_named
 from node.query.messages import Answer, StatementRequest, Write
+from node.service.key_actions import KeyActions
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import AllTables, QueryWorkers, TakeRows
-from node.service.referencing import check_actions
+from node.service.referencing import acted_tables, check_actions
 from node.service.schema.changes import OVERTAKEN, SchemaChanges, row_of, show_block
 from node.service.schema.claims import SchemaClaims
 from node.service.sender import Sender
@@ -45,7 +45,7 @@ from stele.format.canonical import canonicalize
 from stele.format.names import table_name
 from stele.query.plan.past import Past
 from stele.query.postgres import tokens as postgres_tokens
-from stele.query.postgres.schema_steps import SchemaSteps
+from stele.query.postgres.schema_steps import SchemaSteps, Truncate
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
     AlterTable,
@@ -59,7 +59,6 @@ from stele.wire.ledgers import has_left
 from stele.wire.postgres import Description, LastNumbers, command_tag
 from storage.apply.moving import stopped_by
 from storage.errors import LedgerImporting
-from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 from storage.outcomes import Committed, LedgerChanged, Refused
 from storage.view import View
@@ -331,6 +330,8 @@ class Statements:
         if (notes := reads.sender.read_notes) is not None:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         if reads.transaction is not None:
+            keys = KeyActions(self.writer, reads.sender.principal, reads.transaction)
+            found = await _with_key_actions(keys, found, is_postgres=ask.postgres is not None)
             _check_keys_free(reads.transaction, found.writes)
             if found.writes:
                 hash_of = partial(codec_named(ask.codec).hash, {})
@@ -370,8 +371,6 @@ class Statements:
         if ask.postgres is not None:
             _check_write_once(transaction, found.writes)
             check_actions(transaction, found.writes)
-            if transaction.replayed_seq is None:
-                self._check_moves(transaction, found.writes)
         if found.schema_change is not None:
             return found
         with nullcontext() if ask.postgres is None else transaction.unless_full():
@@ -379,19 +378,6 @@ class Statements:
                 transaction.write(each.table, each.key, each.document)
             _record(transaction, ask, found)
         return found
-
-    def _check_moves(self, transaction: Transaction, writes: Sequence[Write]) -> None:
-        """Raise Problem if a change of primary key (a delete, then a put) moves a row out of a hold."""
-        moves = [(old, new) for old, new in pairwise(writes) if old.document is None and new.document]
-        if not moves or transaction.is_new(moves[0][0].table):
-            return
-        ledger, table, store = transaction.view.ledger, moves[0][0].table, self.views.store
-        transaction.remember_key(CATALOGUE_TABLE, table)  # A hold that is placed later fails the commit.
-        for hold in store.table_rules(ledger, store.table_rules(ledger, table).table_id).holds:
-            if any(hold.covers(old.key) and not hold.covers(new.key) for old, new in moves):
-                raise Problem(
-                    "held", f"a row of {table} is under a hold, so its primary key cannot change", table=table
-                )
 
     async def commit(self, sender: Sender, ask: StatementRequest, wanted: Commit) -> Done:
         """Run a statement, and commit its writes as one block.
@@ -445,7 +431,11 @@ class Statements:
                 if transaction.only_reads and not signed:
                     return done
                 check_permissions(sender.principal, transaction)
-                if signed and transaction.written != signed.keys():
+                if (
+                    signed
+                    and {(each.table, each.key) for each in found.writes if not each.is_action}
+                    != signed.keys()
+                ):
                     raise refusal(_SIGNED_OTHERS)
                 stamp = sender.stamp(self.writer.next_attempt(ledger, tx) if tx else None)
                 tx, conflicts = stamp[0], CONFLICTS
@@ -454,12 +444,15 @@ class Statements:
                     command, outcome = await self.schema.commit(sender, transaction, stamp, {}, locked=locked)
                     conflicts |= OVERTAKEN
                 else:
+                    await KeyActions(self.writer, sender.principal, transaction).before_commit()
                     draft = transaction.draft(sender.principal.name, self.writer.stamps, signed)
                     draft = replace(draft, idempotency_key=repeat_key, request_digest=digest)
                     command, outcome = await self.writer.write(
                         draft, stamp, context=context, turn=transaction, submit=submit
                     )
-                    outcome = explained(outcome, command) if isinstance(outcome, Refused) else outcome
+                    outcome = (
+                        explained(outcome, command, transaction) if isinstance(outcome, Refused) else outcome
+                    )
             if isinstance(outcome, Refused) and outcome.reason in _SIGNED_OTHERWISE:
                 raise refusal(replace(outcome, reason=_SIGNED_OTHERS.reason))
             if not isinstance(outcome, Refused) or outcome.reason not in conflicts:
@@ -499,22 +492,23 @@ class Statements:
 
         Raises Problem for a statement with RETURNING.
         """
-        if ask.postgres is not None:
+        journal = self.views.store.journal(ledger)
+        leaves = journal.own_leaves(journal.block(first.seq))
+        if ask.postgres is not None or acted_tables(self.views.store.view(ledger), leaves):
             return await self._replayed(sender, ledger, first, ask)
         # In a thread, because a statement may be long.
         tree = (await asyncio.to_thread(parse, ask.statement)).tree
         if isinstance(tree, (Insert, Update, Delete)) and tree.returning is not None:
             raise _already_committed(first)
-        journal = self.views.store.journal(ledger)
-        rows = [row_of("documentId", each.key) for each in journal.own_leaves(journal.block(first.seq))]
+        rows = [row_of("documentId", each.key) for each in leaves]
         return Done(b"".join(rows), first.seq, repeated=True)
 
     async def _replayed(self, sender: Sender, ledger: str, first: Committed, ask: StatementRequest) -> Done:
         """Rebuild the response to a retried PostgreSQL statement that has already committed as `first`.
 
-        The command tag is derived from the committed block. For the rows of RETURNING, the statement runs
-        again on the state before that block, without committing. Raises Problem if that run would write
-        something else, as with now().
+        The command tag is derived from the committed block. For the rows of RETURNING, and in either dialect
+        if foreign keys may have acted, the statement runs again on the state before that block, without
+        committing. Raises Problem if that run would write something else, as with now().
         """
         store = self.views.store
         journal = store.journal(ledger)
@@ -522,12 +516,13 @@ class Statements:
         replay, after = Transaction(store.view(ledger, first.seq - 1)), store.view(ledger, first.seq)
         replay.replayed_seq = first.seq
         try:
-            description = decode(await self.describe(sender, replay.view, ask), type=Description)
-            if not description.columns:
-                op = "delete" if description.command == "DELETE" else "put"
-                tag = command_tag(description.command, sum(each.op == op for each in leaves))
-                unknown = LastNumbers({}, "") if description.command == "INSERT" else None
-                return Done(b"[]\n", first.seq, repeated=True, tag=tag, numbers=unknown)
+            if ask.postgres is not None and not acted_tables(after, leaves):
+                description = decode(await self.describe(sender, replay.view, ask), type=Description)
+                if not description.columns:
+                    op = "delete" if description.command == "DELETE" else "put"
+                    tag = command_tag(description.command, sum(each.op == op for each in leaves))
+                    unknown = LastNumbers({}, "") if description.command == "INSERT" else None
+                    return Done(b"[]\n", first.seq, repeated=True, tag=tag, numbers=unknown)
             found = await self._run(sender, replay, ask)
         except Problem as error:
             if error.kind.retryable or error.status == 401:
@@ -546,6 +541,22 @@ _SIGNED_OTHERS = Refused(
 )
 _SIGNED_OTHERWISE = ("version-mismatch", "signature-invalid")
 """Refusal reasons that mean the write differs from what was signed, in document version or content."""
+
+
+async def _with_key_actions(keys: KeyActions, found: Answer, *, is_postgres: bool) -> Answer:
+    """A statement's answer with the writes that foreign keys add, or those of TRUNCATE."""
+    change = found.schema_change
+    if not isinstance(change, SchemaSteps) or change.key_command is None:
+        return (
+            replace(found, writes=await keys.completed(found.writes, is_postgres=is_postgres))
+            if found.writes
+            else found
+        )
+    found = replace(found, schema_change=None, warnings=change.warnings)
+    if isinstance(change.key_command, Truncate):
+        return replace(found, writes=await keys.truncate(change.key_command))
+    await keys.set_constraints(change.key_command)
+    return found
 
 
 def _already_committed(first: Committed) -> Problem:

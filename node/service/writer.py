@@ -32,7 +32,7 @@ from node.service.referencing import check_targets, concealed, resolved
 from node.stamps import Stamps
 from stele.format.names import table_name
 from stele.rules.declaration import Declaration
-from stele.rules.references import references_of
+from stele.rules.references import keys_of, references_of
 from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.table import TableEntry
 from storage.apply.machine import LedgerAct
@@ -359,7 +359,7 @@ class Writer:
         view = self.store.view(ledger)
         info = view.table(table)
         is_dropped = info is not None and (info.id, info.state) == (command.table_id, "dropped")
-        if not (info and is_dropped and references_of(info.declaration)):
+        if not (info and is_dropped and keys_of(info.entry)):
             return await self._unless_abandoned(self.committer.submit, command)
         restored = replace(info.entry, state="active")
         check_targets(view, principal, None, restored)
@@ -555,7 +555,7 @@ class Writer:
             self.sessions.end(tx)
             raise
         self.sessions.end(tx)
-        return explained(outcome, command) if isinstance(outcome, Refused) else outcome
+        return explained(outcome, command, transaction) if isinstance(outcome, Refused) else outcome
 
     def view_after(self, ledger: str, block: Committed) -> View | None:
         """The ledger as of a committed block; None if it was deleted meanwhile."""
@@ -635,9 +635,13 @@ def refusal(refused: Refused, tx: bytes | None = None) -> Problem:
     return concealed(problem)
 
 
-def explained(refused: Refused, command: Transact) -> Refused:
+def explained(refused: Refused, command: Transact, transaction: Transaction) -> Refused:
     """Say how to avoid the conflict of a transaction that has read a whole table."""
     place = refused.condition
+    if place is not None and command.conditions[place].table in transaction.hidden_tables:
+        return replace(
+            refused, detail="the rows that may reference a deleted row changed meanwhile: try again"
+        )
     if refused.reason != "condition-failed" or place is None:
         return refused
     read = command.conditions[place]

@@ -71,6 +71,14 @@ def _outdated(state: LedgerState, transition: Transition, command: Steps) -> Ref
     for name in command.checked_tables:
         if (table := state.tables.get(name)) is not None and table.last_seq > command.checked_seq:
             return Refused("condition-failed", f"table {name!r} has changed meanwhile: try again")
+    catalogue = state.tables[CATALOGUE_TABLE]
+    if command.read_seq is not None and catalogue.last_seq > command.read_seq:
+        for name in dict.fromkeys(each.table for each in command.all_operations if each.op == "delete"):
+            for entry, _ in state.references.acting(name):
+                current = transition.current(catalogue, catalogue.current_prefix + entry.name.encode())
+                if current is not None and current.seq > command.read_seq:
+                    detail = f"a table that references table {name!r} was altered meanwhile: try again"
+                    return Refused("condition-failed", detail)
     whole = replace(command, operations=command.all_operations, signed=(), system=())
     return refusal(state, transition, whole, ())
 

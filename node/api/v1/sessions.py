@@ -43,7 +43,10 @@ from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Key, Transaction
 from node.problems import Problem
+from node.query.messages import Write
 from node.service.authors import principal_in
+from node.service.key_actions import KeyActions
+from node.service.referencing import acted_tables
 from node.service.schema.changes import SchemaChanges
 from node.service.schema.declaring import CHECK_TIMEOUT_S
 from node.service.statement_tables import tables_of
@@ -463,16 +466,29 @@ async def patch_session_document(
     {204: "The transaction has deleted the document."},
     permission="write",
     headers=(_STEP,),
-    problems=("session-unknown", "session-expired", "transaction-too-large", "not-found"),
+    work_timeout_s=limits.QUERY_TIMEOUT_S,
+    problems=(
+        "session-unknown",
+        "session-expired",
+        "transaction-too-large",
+        "not-found",
+        "constraint-violation",
+        "write-once",
+        "approval-required",
+        "query-invalid",
+        "query-too-large",
+    ),
 )
 async def delete_session_document(
     call: Call, query: LedgerQuery, transactions: OpenTransactions
 ) -> web.Response:
-    """Delete a document in a transaction."""
+    """Delete a document in a transaction, and run the actions of the foreign keys to it."""
     _, _, table, key = call.names
     async with transactions.of(call, query) as transaction:
         await transactions.document(call, transaction, table, key)
-        transaction.write(table, key, None)
+        keys = KeyActions(transactions.writer, call.principal, transaction)
+        for each in await keys.completed([Write(table, key, None)]):
+            transaction.write(each.table, each.key, each.document)
     return web.Response(status=204)
 
 
@@ -753,10 +769,19 @@ def _committed(call: Call, store: Store, seq: int) -> bytes:
     if principal_in(journal.information(first_seq)) != call.principal.name:
         raise SessionUnknown(commit.tx)
     call.ledger_id = journal.ledger_id
-    revisions = [
-        RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
+    leaves = [
+        leaf
         for each in range(first_seq, seq + 1)
         for leaf in journal.own_leaves(block if each == seq else journal.block(each))
-        if table_name(leaf.table) != CATALOGUE_TABLE
+    ]
+    view = store.view(call.names[0])
+    hidden = {
+        each for each in acted_tables(view, leaves) if not call.principal.may("read", view.ledger, each)
+    }
+    hidden.add(CATALOGUE_TABLE)
+    revisions = [
+        RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
+        for leaf in leaves
+        if table_name(leaf.table) not in hidden
     ]
     return encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})

@@ -35,6 +35,8 @@ from stele.rules.differences import removal_warnings
 from stele.rules.documents import rules_of
 from stele.rules.errors import DeclarationInvalid
 from stele.rules.redeclaration import merged
+from stele.rules.references import split_keys, with_keys
+from stele.rules.sql import ForeignKey, Sql
 from stele.wire import ledgers as wire
 from storage.errors import TableUnknown
 from storage.store import Store
@@ -101,8 +103,10 @@ async def put_table(
     for wanted in settings.indexes:
         check_settings(wanted)
     writer, sender = changes.writer, HttpSender(call, changes.writer, gate.check)
-    declaration, write_once = (await _alteration(call, writer, settings))(None), settings.write_once is True
-    table = CreateTable(name, is_optional=True, declaration=declaration, write_once=write_once)
+    alter, keys = await _alteration(call, writer, settings)
+    declaration, write_once = alter(None), settings.write_once is True
+    stored, sql = split_keys(declaration, Sql(foreign_keys=keys or ()))
+    table = CreateTable(name, is_optional=True, declaration=stored, write_once=write_once, sql=sql.stored)
     existed = not await changes.alone(
         sender, ledger, query.wanted_ledger, lambda each: each.create_table(table)
     )
@@ -110,8 +114,8 @@ async def put_table(
         found = _table(writer.store.view(ledger), name)
         declaration = resolved(writer.store.view(ledger), name, declaration)
         if declaration is not None and settings.like is UNSET:
-            declaration = merged(declaration, found.declaration)
-        if found.declaration != declaration or (write_once and found.entry.write_once_seq is None):
+            declaration = merged(declaration, with_keys(found.entry))
+        if with_keys(found.entry) != declaration or (write_once and found.entry.write_once_seq is None):
             detail = f"table {name!r} exists with another declaration: change it with ALTER TABLE or PATCH"
             raise Problem("condition-failed", detail)
     for wanted in settings.indexes:
@@ -140,7 +144,7 @@ async def patch_table(
     settings, _ = await bodies.parse(call, schemas.DeclarationSettings)
     write_once = None if settings.write_once is UNSET else settings.write_once
     sender = HttpSender(call, changes.writer, gate.check)
-    alteration = await _alteration(call, changes.writer, settings)
+    alteration, keys = await _alteration(call, changes.writer, settings)
     warnings: list[str] = []
 
     def alter(before: Declaration | None) -> Declaration | None:
@@ -148,19 +152,27 @@ async def patch_table(
         warnings[:] = removal_warnings(name, before, after)
         return after
 
-    await changes.alone(sender, ledger, query.wanted_ledger, lambda each: each.alter(name, alter, write_once))
+    await changes.alone(
+        sender, ledger, query.wanted_ledger, lambda each: each.alter(name, alter, write_once, keys)
+    )
     return answer_struct(replace(_changed(call, changes.writer.store), warnings=warnings or None))
 
 
-async def _alteration(call: Call, writer: Writer, settings: schemas.DeclarationSettings) -> Alter:
-    """Return a function that applies the requested `settings` to a table's schema. Raises Problem."""
-    model = None
+async def _alteration(
+    call: Call, writer: Writer, settings: schemas.DeclarationSettings
+) -> tuple[Alter, tuple[ForeignKey, ...] | None]:
+    """Return a function that applies the requested `settings` to a table's schema. Raises Problem.
+
+    With `like`, also returns the model's foreign keys that allow deletes.
+    """
+    model = keys = None
     if settings.like is not UNSET:
         if settings.fields is UNSET:
             raise Problem("invalid-field", "like needs fields: give that table's definitions", field="like")
         require(call.principal, "verify", settings.like, call.names[1])
         await writer.reads.strong()
-        model = _table(writer.store.view(settings.like), call.names[1]).declaration
+        entry = _table(writer.store.view(settings.like), call.names[1]).entry
+        model, keys = with_keys(entry), () if entry.sql is None else entry.sql.foreign_keys
     given = None
     if settings.fields is not UNSET:
         try:
@@ -182,7 +194,7 @@ async def _alteration(call: Call, writer: Writer, settings: schemas.DeclarationS
             raise Problem("invalid-field", f"fields: {error}", field="fields") from error
         return None if wanted == Declaration() else with_fitting_defaults(model or current, wanted)
 
-    return alter
+    return alter, keys
 
 
 def _names(declaration: Declaration) -> set[str]:
@@ -273,7 +285,7 @@ def described_table(call: Call, view: View, info: TableInfo, read_seq: int = -1)
         indexes=[] if info.state == "dropped" else described_indexes(call, view, info.name),
         read_seq=read_seq,
         declaration=info.declaration,
-        definitions=None if info.declaration is None else definitions_of(info.declaration),
+        definitions=None if info.declaration is None else definitions_of(with_keys(info.entry)),
         write_once_seq=info.entry.write_once_seq,
         sql=info.entry.sql,
     )

@@ -14,6 +14,7 @@ from node.ledger.committer import Submit
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.service.index_builds import IndexBuild
+from node.service.key_actions import KeyActions
 from node.service.schema.committing import Committing
 from node.service.schema.counters import Counters
 from node.service.schema.declaring import Declaring, with_fitting_defaults
@@ -87,6 +88,7 @@ class SchemaChanges:
         with transaction.atomically():
             # Restarts come last, because nothing undoes them.
             for step in sorted(steps, key=lambda each: isinstance(each, Restart)):
+                await KeyActions(self.writer, sender.principal, transaction).check_deferred()
                 await self._add(defining, step, run)
         return defining.warnings
 
@@ -137,6 +139,11 @@ class SchemaChanges:
     ) -> Outcome | None:
         """Commit and end an open transaction, with or without definitions, as `Writer.commit_open`."""
         if not transaction.pending.steps:
+            try:
+                await KeyActions(self.writer, sender.principal, transaction).before_commit()
+            except Problem:
+                self.writer.sessions.end(tx)
+                raise
             return await self.writer.commit_open(tx, transaction, sender.principal, signed, context)
         try:
             stamp = tx, self.writer.stamps.now_us()

@@ -15,6 +15,7 @@ from node.ledger.committer import Submit
 from node.ledger.pending import Definition, Writes
 from node.ledger.transaction import Transaction
 from node.problems import Problem
+from node.service.key_actions import KeyActions
 from node.service.schema.contexts import with_placed_context
 from node.service.schema.declaring import Declaring, check_deadline_s
 from node.service.sender import Sender
@@ -47,6 +48,7 @@ class Committing:
         until_s = asyncio.get_running_loop().time() + limits.QUERY_TIMEOUT_S
         if signed and any(isinstance(each, Writes) for each in transaction.pending.steps):
             raise Problem("unsupported", "signed writes must follow all definitions of their transaction")
+        await KeyActions(writer, self.sender.principal, transaction).before_commit()
         for table in transaction.tables_written:
             transaction.remember_key(CATALOGUE_TABLE, table)
         draft = transaction.draft(self.sender.principal.name, writer.stamps, signed)
@@ -62,7 +64,7 @@ class Committing:
             raise
         if isinstance(outcome, Refused):
             self.declaring.keep(validations)
-            return command, explained(outcome, draft)
+            return command, explained(outcome, draft, transaction)
         if isinstance(command, Steps):
             await self._await_indexes(until_s)
         return command, outcome

@@ -26,13 +26,14 @@ from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
 from stele.rules.changes import check_step
 from stele.rules.declaration import Declaration
+from stele.rules.differences import comparable
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken, Waiver
 from stele.rules.index_layout import IndexInvalid, is_rekeyed
 from stele.rules.keys import document_key
 from stele.rules.names import check_name_free
 from stele.rules.references import split_keys, with_keys
-from stele.rules.sql import NO_SQL
+from stele.rules.sql import NO_SQL, ForeignKey
 from stele.rules.system import check_not_reserved
 from stele.rules.table import IndexDefinition, Table, TableEntry
 from stele.wire.ledgers import has_left
@@ -98,7 +99,7 @@ class Defining:
         if (info := self.transaction.view.table(change.table)) is not None:
             write_once = info.entry.write_once_seq is not None
             self.warnings += creation_warnings(
-                change, info.declaration, write_once, is_postgres=self.is_postgres
+                change, comparable(info.entry), write_once, is_postgres=self.is_postgres
             )
 
     async def drop_table(self, change: DropTable, table_id: str = "") -> None:
@@ -160,12 +161,19 @@ class Defining:
             kept = entry.sql.without_index(change.index)
             await self._declare(Redeclare(info.name, entry.declaration, entry.declaration, None, sql=kept))
 
-    async def alter(self, table: str, alter: Alter, write_once: bool | None) -> None:
-        """Change a table's declaration. If `write_once` is None, that setting is kept."""
+    async def alter(
+        self, table: str, alter: Alter, write_once: bool | None, keys: tuple[ForeignKey, ...] | None = None
+    ) -> None:
+        """Change a table's declaration. If `write_once` is None, that setting is kept.
+
+        References that match `keys`, by default the table's own, get their actions.
+        """
         self._begin(table)
         entry = self._active(table).entry
+        sql = entry.sql or NO_SQL
         try:
-            after, sql = split_keys(alter(with_keys(entry)), entry.sql or NO_SQL)
+            known = sql if keys is None else replace(sql, foreign_keys=keys)
+            after, sql = split_keys(alter(with_keys(entry)), known)
         except QueryError as error:
             raise Problem("query-invalid", str(error)) from error
         await self._declare(Redeclare(table, entry.declaration, after, None, write_once, sql.pruned(after)))

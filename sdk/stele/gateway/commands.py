@@ -6,12 +6,12 @@ import re
 from collections.abc import Callable
 from functools import partial
 
+from stele.client.queries.postgres import Statement
 from stele.gateway.binary import OIDS
 from stele.gateway.catalogue import Column
 from stele.gateway.cursors import free_transaction
-from stele.gateway.errors import NOT_SUPPORTED, Refusal, unsupported
+from stele.gateway.errors import Refusal, unsupported
 from stele.gateway.functions import selection_of
-from stele.gateway.parts import ADVICE
 from stele.gateway.prepared import Batch, Row
 from stele.gateway.session import Command, Session
 from stele.gateway.settings import ISOLATION_LEVELS, spelling
@@ -169,28 +169,18 @@ def _set(words: Words) -> Command:
 
 
 def _set_constraints(words: Words) -> Command:
-    """Deferred foreign keys are checked at a commit, so IMMEDIATE commits the transaction so far."""
+    """The leader runs it. It is no write, but a savepoint must undo it."""
     names: list[str] = []
     if not words.accept("all"):
         while not names or words.accept(","):
             words.accept("public .")
-            names.append(words.name())
-    is_immediate = words.expect("immediate", "deferred") == "immediate"
+            names.append(quote_ident(words.name()))
+    text = f"SET CONSTRAINTS {', '.join(names) or 'ALL'} {words.expect('immediate', 'deferred')}"
 
     async def run(session: Session, _: Row) -> Batch:
-        transactions = session.transactions
-        if not session.settings.commits_in_parts:
-            raise Refusal(NOT_SUPPORTED, f"SET CONSTRAINTS is not supported: commit instead, or {ADVICE}")
-        transactions.check_takes_statements()
-        is_deferred = await session.constraints()
-        for name in names:
-            if name not in is_deferred:
-                raise Refusal("42704", f'constraint "{name}" does not exist')
-            if not (is_immediate or is_deferred[name]):
-                raise Refusal("42809", f'constraint "{name}" is not deferrable')
-        if is_immediate and transactions.writes and any(is_deferred[each] for each in names or is_deferred):
-            await free_transaction(session)
-            await transactions.commit_part()
+        session.transactions.check_takes_statements()
+        await free_transaction(session)
+        await session.transactions.write(Statement(text))
         return Batch(tag="SET CONSTRAINTS")
 
     return Command(run)

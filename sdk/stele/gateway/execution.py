@@ -9,7 +9,7 @@ from functools import partial
 
 from stele.client.errors import SteleError, counted
 from stele.client.queries.postgres import Part, Statement
-from stele.gateway import cursors, search_path, truncation
+from stele.gateway import cursors, search_path
 from stele.gateway.binary import OIDS, TYPE_NAMES
 from stele.gateway.catalogue import Answer, Catalogue, CatalogueError, Column, Scope, is_catalogue_query
 from stele.gateway.commands import command_of
@@ -59,7 +59,7 @@ class Executor:
             self._recognize_command(prepared)
         self.check_runnable(prepared)
         match prepared.kind:
-            case Kind.EMPTY | Kind.DEFINITION | Kind.COPY | Kind.TRUNCATE:
+            case Kind.EMPTY | Kind.DEFINITION | Kind.COPY:
                 prepared.columns = ()
             case Kind.DECLARE:
                 prepared.of_cursor = cursors.declare_of(
@@ -93,8 +93,6 @@ class Executor:
                     await self.check_syntax(query.text, query.offset)
                 case Kind.FETCH:
                     cursors.fetch_of(text)
-                case Kind.TRUNCATE:
-                    truncation.parse(text, offset)
                 case _ if command_of(text) is None:
                     prepared.is_of_catalogue = is_catalogue_query(text)
                     if prepared.is_of_catalogue or prepared.kind is Kind.DEFINITION:
@@ -191,13 +189,6 @@ class Executor:
                 async with aclosing(self._cursors.fetched(fetch)) as batches:
                     async for batch in batches:
                         yield batch
-            case Kind.TRUNCATE:
-                deletes = await truncation.deletes_of(
-                    self._session, truncation.parse(prepared.text, prepared.offset)
-                )
-                await self.begin_write("TRUNCATE TABLE")
-                await transactions.write_together([*map(Statement, deletes)])
-                yield Batch(tag="TRUNCATE TABLE")
             case Kind.DEFINITION | Kind.WRITE:
                 yield self._batch(await self._write(portal, is_alone=is_alone))
             case _:

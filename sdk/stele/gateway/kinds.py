@@ -17,8 +17,8 @@ class Kind(Enum):
     DECLARE = auto()
     FETCH = auto()
     """FETCH or MOVE."""
-    TRUNCATE = auto()
     DEFINITION = auto()
+    """A statement that changes whole tables, and that only a node can parse."""
     WRITE = auto()
     """INSERT, UPDATE or DELETE, also after WITH; or a query that calls nextval or setval."""
     QUERY = auto()
@@ -30,7 +30,7 @@ _KINDS_BY_VERB = {
     "DECLARE": Kind.DECLARE,
     "FETCH": Kind.FETCH,
     "MOVE": Kind.FETCH,
-    "TRUNCATE": Kind.TRUNCATE,
+    "TRUNCATE": Kind.DEFINITION,
 }
 
 

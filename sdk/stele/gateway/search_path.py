@@ -83,6 +83,8 @@ def _tables_of_definition(tokens: Sequence[Token]) -> Iterator[int]:
     leading = ["TABLE", "REFERENCES"]
     if first[0] == "DROP":
         leading += ["INDEX", ","]
+    elif first[0] == "TRUNCATE":
+        leading += [","] if first[1:2] == ["TABLE"] else ["TRUNCATE", ","]
     elif "INDEX" in first:
         leading += ["ON"]
     return (token.at for before, token in pairwise(words) if before.word in leading)

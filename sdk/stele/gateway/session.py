@@ -19,7 +19,6 @@ from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Columns, Row, StatementRegistry
 from stele.gateway.settings import Settings
 from stele.gateway.transactions import Transactions
-from stele.query.postgres.key_names import deferred_names, key_name, unique_names
 from stele.rules.keys import key_fields
 from stele.rules.labels import table_labelled
 from stele.wire.ledgers import TableInfo
@@ -77,18 +76,6 @@ class Session:
         if (found := (await self.tables()).get(label)) is None:
             raise Refusal("42P01", f'relation "{label}" does not exist')
         return found
-
-    async def constraints(self) -> dict[str, bool]:
-        """Whether each constraint of the ledger's tables is deferred, by name."""
-        found: dict[str, bool] = {}
-        deferred: set[str] = set()
-        for table in (await self.tables()).values():
-            if (declared := table.declaration) is not None:
-                names = [each.name for each in declared.checks] + [each.name for each in declared.references]
-                names += [key_name(table.name, declared), *unique_names(declared)]
-                found |= dict.fromkeys(names, False)
-                deferred |= deferred_names(declared)
-        return found | dict.fromkeys(deferred, True)
 
     async def receipt(self, table: str, key: str, version: int | None) -> str:
         if self.transactions.writes:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 
 from pygwire import TransactionStatus
 
@@ -200,12 +200,6 @@ class Transactions:
                 raise Refusal(LIMIT_EXCEEDED, f"{error}; split the transaction, or {ADVICE}") from error
             await self.make_room(error)
             return await self._write(statement)
-
-    async def write_together(self, statements: Sequence[Statement]) -> None:
-        """Run write statements that no part's end may separate."""
-        await self.write(statements[0])
-        for each in statements[1:]:
-            await self._write(each)
 
     async def _write(self, statement: Statement) -> Part:
         number = self._savepoints.number_to_set(self._written)

@@ -19,6 +19,8 @@ from stele.journal.importing import wait_for_indexes
 from stele.period.journals import tally_from
 from stele.query.syntax.declarations import definitions_of
 from stele.rules.declaration import Declaration
+from stele.rules.references import with_keys
+from stele.rules.sql import ForeignKey
 
 FIRST_TABLE = "events"
 
@@ -51,18 +53,18 @@ def copy_definitions(
                 definitions_of(replace(declaration, references=())),
                 closed=declaration.closed,
                 write_once=table.write_once_seq is not None,
-                like=_ledger_to_copy(source, declaration),
+                like=_ledger_to_copy(source, table),
             )
     for table in tables:
         copy = target.table(table.name)
-        wanted = table.declaration
+        wanted = with_keys(table)
         if (
             wanted
-            and wanted != copy.declaration
+            and _rules(table) != _rules(copy)
             and (wanted.references or table.definitions == copy.definitions)
         ):
             copy = target.declare_table(
-                table.name, definitions_of(wanted), like=_ledger_to_copy(source, wanted)
+                table.name, definitions_of(wanted), like=_ledger_to_copy(source, table)
             )
         _compare(table, copy, source.name, target)
         for index in table.indexes:
@@ -103,18 +105,23 @@ def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
     return [table for table in ledger.tables() if table.state == "active"]
 
 
-def _ledger_to_copy(source: BlockingLedger, declaration: Declaration) -> str | None:
-    """Return the ledger whose table the server must copy, or None if sending `declaration` is enough.
+def _ledger_to_copy(source: BlockingLedger, table: TableInfo) -> str | None:
+    """Return the ledger whose table the server must copy, or None if its definitions are enough.
 
-    This is the `like` option of table creation. Only fields that a definition cannot express need it.
+    This is the `like` option of table creation. Only what a definition cannot express needs it.
     """
+    declaration, keys = _rules(table)
     is_stated = all(each.with_note("mirrors") == each.released_form for each in declaration.fields)
-    return None if is_stated else source.name
+    return None if is_stated and not keys else source.name
+
+
+def _rules(table: TableInfo) -> tuple[Declaration, tuple[ForeignKey, ...]]:
+    return table.declaration or Declaration(), () if table.sql is None else table.sql.foreign_keys
 
 
 def _compare(table: TableInfo, copy: TableInfo, source: str, target: BlockingLedger) -> None:
     is_writable = table.write_once_seq is None
-    if table.declaration != copy.declaration or is_writable != (copy.write_once_seq is None):
+    if _rules(table) != _rules(copy) or is_writable != (copy.write_once_seq is None):
         # An adopted ledger has documents, and the name of a dropped write-once table cannot be used again.
         if copy.write_once_seq is None and not tally_from(target, 0, until_write=True).writes:
             remedy = f"drop it in {target.name}"

@@ -17,6 +17,7 @@ from stele.query.syntax.declarations import definitions_of
 from stele.rules.changes import check_concealed
 from stele.rules.declaration import Declaration
 from stele.rules.holds import replaced_id
+from stele.rules.references import with_keys
 from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.table import Retention, Table, TableEntry
 from stele.verify import shape
@@ -195,8 +196,8 @@ class Changes:
             signed = None if now.approvals is None else now.approvals.signed
             signers = () if signed is None else tuple([each.key for each in signed.signatures])
             changes.append(Change(f"{named}: {describe_rules(before.rules, now.rules)}", "", signers))
-        if now.declaration != before.declaration:
-            changes.append(Change(f"{named}: {_of_declaration(now.declaration)}"))
+        if with_keys(now) != with_keys(before):
+            changes.append(Change(f"{named}: {_of_declaration(with_keys(now))}"))
         if now.write_once_seq != before.write_once_seq:
             changes.append(Change(f"{named}: write-once from this block on"))
         changes += self._of_holds(before, table)

@@ -8,6 +8,8 @@ from msgspec.structs import replace
 
 from stele.rules.conditions import condition_text
 from stele.rules.declaration import Condition, Declaration, Field, folded, path_text, quoted, type_text
+from stele.rules.references import Defined, keys_of, with_keys
+from stele.rules.sql import ForeignKey
 
 _LISTED_MAX = 20
 
@@ -42,6 +44,14 @@ def column_warnings(name: str, wanted: Declaration, found: Declaration) -> list[
 
 def ignored(what: str, facts: str) -> str:
     return f"{what} exists with another definition, and IF NOT EXISTS has not changed it: {facts}"
+
+
+def comparable(table: Defined) -> Declaration:
+    """A table's declaration with all its foreign keys and their deferral, for `rules_in`."""
+    declared = with_keys(table) or Declaration()
+    deferred = [each.name for each in keys_of(table) if isinstance(each, ForeignKey) and each.deferred]
+    fields = [each.with_more_notes("deferred", *deferred) for each in declared.fields[:1]]
+    return replace(declared, fields=(*fields, *declared.fields[1:])) if deferred else declared
 
 
 def rules_in(declaration: Declaration | None, *, write_once: bool = False) -> Rules:

@@ -214,7 +214,8 @@ class References:
             if is_searched and isinstance(reference, ForeignKey):
                 return
             field, how = _field_text(entry, reference), " this way" * isinstance(reference, ForeignKey)
-            fact = f"it cannot be deleted{how}, because field {field} of table {entry.name!r} references the table"
+            reason = f"field {field} of table {entry.name!r} references the table"
+            fact = f"it cannot be deleted{how}, because {reason}"
             raise ConstraintViolated(field, RULE, fact).within(table, key)
 
     def check_entry(self, after: TableEntry) -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from stele.client import BlockingLedger, Forbidden, TableInfo, Whoami
 from stele.client.schema.effects import index_text
 from stele.query.postgres.identity import MAXIMA, has_identity
-from stele.query.postgres.key_names import ACTIONS, deferred_names, key_name, noted_actions, unique_names
+from stele.query.postgres.key_names import key_name, options_text, properties_of, unique_names
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.types import of_field
 from stele.query.syntax.declarations import definitions_of, reference_text
@@ -18,6 +18,7 @@ from stele.query.syntax.schema import path_of, quoted
 from stele.rules.declaration import Declaration, Field, Reference, field_text
 from stele.rules.field_notes import Identity
 from stele.rules.initial_values import with_not_nulls
+from stele.rules.references import AnyKey, keys_of
 
 _Text = tuple[bool, str]
 """Whether a text is in PostgreSQL's dialect, and the text."""
@@ -139,18 +140,14 @@ def _creation(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
 
 
 def _references(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
-    for reference in declared.references:
+    for reference in keys_of(table):
         is_postgres, text = _reference(declared, reference)
         yield _alter(table, is_postgres, f"ADD {text}")
 
 
-def _reference(declared: Declaration, reference: Reference) -> _Text:
-    options = ""
-    if actions := noted_actions(declared, reference.name):
-        options += f" ON UPDATE {ACTIONS[actions.on_update]} ON DELETE {ACTIONS[actions.on_delete]}"
-    if reference.name in deferred_names(declared):
-        options += " DEFERRABLE INITIALLY DEFERRED"
-    if not options:
+def _reference(declared: Declaration, reference: AnyKey) -> _Text:
+    options = options_text(properties_of(declared, reference))
+    if isinstance(reference, Reference) and not options:
         return False, reference_text(declared, reference)
     key = f"FOREIGN KEY ({_listed(path[0] for path in reference.fields)})"
     return (

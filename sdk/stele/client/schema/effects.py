@@ -30,6 +30,8 @@ from stele.query.syntax.schema import (
 from stele.query.syntax.tree import Define
 from stele.rules.declaration import Declaration
 from stele.rules.initial_values import with_not_nulls
+from stele.rules.references import split_keys, with_keys
+from stele.rules.sql import NO_SQL
 from stele.rules.table import TableEntry
 from stele.wire.ledgers import IndexInfo, TableInfo
 
@@ -96,7 +98,8 @@ def _of_partiql(text: str, tables: Tables) -> list[Effect]:
     if (table := table_called(tables, change.table)) is None:
         return []
     if isinstance(change, AlterTable):
-        return [Redeclare(table.name, None, altered(table.declaration, change), None, change.write_once)]
+        after, sql = split_keys(altered(with_keys(table), change), table.sql or NO_SQL)
+        return [Redeclare(table.name, None, after, None, change.write_once, sql)]
     return [replace(change, table=table.name)]
 
 
@@ -111,7 +114,10 @@ def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
             return table.created_seq > seq and _is_like(table, effect.declaration, effect.write_once)
         case Redeclare():
             sql = table.sql if effect.sql is None else effect.sql
-            return _is_like(table, effect.after and with_not_nulls(effect.after, sql), effect.write_once)
+            has_keys = (sql or NO_SQL).foreign_keys == (table.sql or NO_SQL).foreign_keys
+            return has_keys and _is_like(
+                table, effect.after and with_not_nulls(effect.after, sql), effect.write_once
+            )
         case DropTable():
             return table.created_seq > seq
         case CreateIndex():

@@ -65,7 +65,10 @@ def _add_constraint_views(rows: Rows) -> None:
         constraint, table, numbers = named("constraint", each["conname"]), each["conrelid"], each["conkey"]
         if each["contype"] == "f":
             table, numbers = each["confrelid"], each["confkey"]
-            rules = {"update_rule": ACTIONS[each["confupdtype"]], "delete_rule": ACTIONS[each["confdeltype"]]}
+            rules = {
+                "update_rule": ACTIONS[each["confupdtype"]].upper(),
+                "delete_rule": ACTIONS[each["confdeltype"]].upper(),
+            }
             key = named("unique_constraint", names[each["conindid"]])
             rows.of["referential_constraints"].append(constraint | key | rules | {"match_option": "NONE"})
         rows.of["constraint_column_usage"] += [

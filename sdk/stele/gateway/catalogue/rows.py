@@ -16,11 +16,10 @@ from stele.gateway.catalogue.system_types import TYPES, element_of, format_type,
 from stele.query.postgres.default_times import as_shown
 from stele.query.postgres.identity import MAXIMA, sequence_name
 from stele.query.postgres.key_names import (
-    ACTIONS,
-    NO_ACTIONS,
-    deferred_names,
+    code_of,
     key_name,
-    noted_actions,
+    options_text,
+    properties_of,
     unique_names,
 )
 from stele.query.postgres.quoting import KEYWORDS, quote_ident
@@ -30,6 +29,7 @@ from stele.rules.declaration import Condition, Declaration, Field
 from stele.rules.field_notes import Identity
 from stele.rules.index_layout import parse_field
 from stele.rules.initial_values import with_not_nulls
+from stele.rules.references import keys_of
 from stele.rules.sql import NO_SQL, Sql
 from stele.wire.ledgers import TableInfo
 
@@ -232,10 +232,8 @@ class Rows:
         name, declaration = table.info.name, table.info.declaration or Declaration()
         has_index = bool(table.key or table.info.indexes)
         # psql looks for foreign keys only if a table has triggers, with which PostgreSQL enforces them.
-        has_triggers = bool(declaration.references) or any(
-            reference.table == name
-            for other in self.contents.tables
-            for reference in (other.declaration.references if other.declaration else ())
+        has_triggers = bool(keys_of(table.info)) or any(
+            each.table == name for other in self.contents.tables for each in keys_of(other)
         )
         self._add_class(
             "public", name, table.oid, table.columns, relkind="r", relam=_HEAP, reltuples=-1,
@@ -342,19 +340,18 @@ class Rows:
         for check in declaration.checks:
             text = f"({condition_text(check.condition, declaration.fields, quote_ident)})"
             self._add_constraint(table, check.name, "c", text, [*dict.fromkeys(_columns_in(check.condition))])
-        for reference in declaration.references:
+        for reference in keys_of(table.info):
             target, names = self._tables.get(reference.table), [each[0] for each in reference.fields]
             # A foreign key needs whole columns, and a target with as many that the principal may read.
             if target is None or len(target.key) != len(names) or any(each[1:] for each in reference.fields):
                 continue
             text = f"({_listed(names)}) REFERENCES {self._shown(target)}({_listed(target.key)})"
-            actions = noted_actions(declaration, reference.name)
-            update, delete = (actions.on_update, actions.on_delete) if actions else tuple(NO_ACTIONS)
-            for event, code in (("UPDATE", update), ("DELETE", delete)):
-                text += "" if code in NO_ACTIONS else f" ON {event} {ACTIONS[code]}"
+            key = properties_of(declaration, reference)
             self._add_constraint(
-                table, reference.name, "f", text, names, conindid=target.key_oid, confrelid=target.oid,
-                confkey=target.numbers(target.key), confupdtype=update, confdeltype=delete, confmatchtype="s",
+                table, key.name, "f", text + options_text(key), names, conindid=target.key_oid,
+                confrelid=target.oid, confkey=target.numbers(target.key), confmatchtype="s",
+                confupdtype=code_of(key.on_update), confdeltype=code_of(key.on_delete),
+                condeferrable=key.deferrable, condeferred=key.deferred,
             )  # fmt: skip
 
     def _add_constraint(
@@ -366,13 +363,12 @@ class Rows:
             "pg_constraint", oid, table.sql.index(name).constraint_comment if kind in "pu" else comment
         )
         more = dict.fromkeys(("confupdtype", "confdeltype", "confmatchtype"), " ") | more
-        is_deferred = kind == "f" and name in deferred_names(table.info.declaration)
-        text += " DEFERRABLE INITIALLY DEFERRED" * is_deferred
+        more = {"condeferrable": False, "condeferred": False} | more
         self.texts["constraint", oid, 0] = f"{_CONSTRAINTS[kind]} {text}"
         self._add(
             "pg_constraint", oid=oid, conname=name, connamespace=_PUBLIC, contype=kind, convalidated=True,
             conrelid=table.oid, conislocal=True, connoinherit=kind != "c", conkey=table.numbers(columns),
-            conbin=text if kind == "c" else None, condeferrable=is_deferred, condeferred=is_deferred, **more,
+            conbin=text if kind == "c" else None, **more,
         )  # fmt: skip
         place = self._place(table) | {
             "constraint_catalog": self.contents.database,
@@ -381,7 +377,8 @@ class Rows:
         }
         self._add(
             "table_constraints", **place, constraint_type=_CONSTRAINTS[kind], enforced="YES",
-            **dict.fromkeys(("is_deferrable", "initially_deferred"), "YES" if is_deferred else "NO"),
+            is_deferrable="YES" if more["condeferrable"] else "NO",
+            initially_deferred="YES" if more["condeferred"] else "NO",
         )  # fmt: skip
         for number, column in enumerate(columns if kind != "c" else (), 1):
             self._add(

@@ -27,6 +27,7 @@ from stele.gateway.metrics import Metrics
 from stele.gateway.prepared import Portal, Prepared
 from stele.gateway.session import Session
 from stele.rules.declaration import Declaration
+from stele.rules.references import with_keys
 from stele.wire.postgres import QUERY_CANCELED
 
 _MEMORY_BYTES_PER_CHARACTER = 16
@@ -102,7 +103,7 @@ class Transfer:
         try:
             async with self.interruptible():
                 table = await self.session.table(copy.table)
-                loader = Loader(self.session, self.executor, copy, table.declaration or Declaration())
+                loader = Loader(self.session, self.executor, copy, with_keys(table) or Declaration())
                 await loader.begin()
                 is_binary, names = copy.options.format == "binary", loader.names
                 decoder = (

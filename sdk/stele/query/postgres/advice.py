@@ -4,9 +4,8 @@ These texts are part of an error's message, because most libraries do not show i
 """
 
 DELETES = (
-    "mark the row as deleted instead, or drop every foreign key to the table, which ends their checks "
-    "(Django: db_constraint=False; GORM: DisableForeignKeyConstraintWhenMigrating and DropConstraint; "
-    "Drizzle: omit references(); JPA: ConstraintMode.NO_CONSTRAINT and ALTER TABLE … DROP CONSTRAINT)"
+    "to allow deletes, convert each such foreign key in PostgreSQL's dialect: "
+    "ALTER TABLE … DROP CONSTRAINT …, ADD CONSTRAINT … FOREIGN KEY …, in one statement or transaction"
 )
 SEQUENCES = (
     "use a serial or identity column (Django: BigAutoField; GORM: the tag autoIncrement; "

@@ -15,7 +15,7 @@ from stele.query.execute.run import Row
 from stele.query.plan.changes import Change
 from stele.query.postgres import text_forms
 from stele.query.postgres.advice import DELETES
-from stele.query.postgres.key_names import deferred_names, defers_deletes, key_name
+from stele.query.postgres.key_names import key_name, properties_of
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Violation
 from stele.query.postgres.types import of_field
@@ -25,12 +25,12 @@ from stele.query.values.documents import read
 from stele.query.values.model import MISSING, Value
 from stele.query.values.order import order_key
 from stele.query.values.ranges import Range
-from stele.rules.declaration import Declaration, field_named
+from stele.rules.declaration import Declaration, Reference, field_named
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.initial_values import with_not_nulls
 from stele.rules.keys import check_key, document_key
-from stele.rules.references import References, Target
+from stele.rules.references import References, Target, keys_of
 
 NOT_NULL_VIOLATION = "23502"
 FOREIGN_KEY_VIOLATION = "23503"
@@ -98,12 +98,18 @@ class Constraints:
         self.uniques = uniques_of(table)
         self._declaration = with_not_nulls(table.declaration or Declaration(), table.entry.sql)
         self._references = References(each.entry for each in tables if each.may_read)
+        keys = [properties_of(table.declaration, each) for each in keys_of(table)]
+        self._deferrable = {each.name for each in keys if each.deferrable}
+        """The leader checks these keys, when the transaction's SET CONSTRAINTS say so."""
+        referrers = self._references.referrers.get(table.name, ())
+        self._refusing = [each for each in referrers if isinstance(each[1], Reference)]
+        """The keys to this table that refuse deletes. The leader runs the actions of the others."""
 
     @property
     def related(self) -> list[str]:
         """The targets of this table's foreign keys, and the first table that refers to this table."""
         referrers = self._references.referrers.get(self.table.name, ())[:1]
-        return [*[each.table for each in self._declaration.references], *[each.name for each, _ in referrers]]
+        return [*[each.table for each in keys_of(self.table)], *[each.name for each, _ in referrers]]
 
     def valid(self, document: Value) -> Valid:
         """Encode a document and check its types, NOT NULL and CHECK constraints. Raises Failed."""
@@ -215,9 +221,8 @@ class Constraints:
             if key != change.key:
                 yield Change(change.table, change.key, MISSING)
             yield Change(change.table, key, Encoded(change.document, valid.payload), change.returned)
-        deferred = deferred_names(self._declaration) if targets else ()
         for table, target, reference in targets:
-            if reference.name in deferred:
+            if reference.name in self._deferrable:
                 continue
             if (table, target) not in written and not (target and row[0].tables[table].has_key(target)):
                 what = f'insert or update on table "{self.table.label}"'
@@ -232,8 +237,8 @@ class Constraints:
 
     def _check_moved(self, key: str | None, valid: Valid, row: Row) -> None:
         """Check an update of a row's primary key, which becomes a delete and an insert."""
-        if self._references.referrers.get(self.table.name):
-            raise Failed(NOT_SUPPORTED, "the primary key of a referenced table cannot be updated")
+        if self._refusing:
+            raise Failed(NOT_SUPPORTED, f"the primary key of a referenced table cannot be updated; {DELETES}")
         if any(row[0].tables[self.table.name].document(key)):
             raise self.uniques[0].violated(self.table, valid.typed)
         row[0].context.warn(
@@ -241,13 +246,13 @@ class Constraints:
         )
 
     def _check_deleted(self) -> None:
-        for entry, reference in self._references.referrers.get(self.table.name, ()):
-            if defers_deletes(entry.declaration, reference.name):
+        for entry, reference in self._refusing:
+            if (key := properties_of(entry.declaration, reference)).deferred and key.on_delete != "restrict":
                 continue  # The commit refuses it. A program may catch an earlier error, and lose its writes.
             raise Violation(
                 FOREIGN_KEY_VIOLATION,
                 f'delete on table "{self.table.label}" violates foreign key constraint "{reference.name}" on '
-                f'table "{entry.label}": a referenced table refuses all deletes; {DELETES}',
+                f'table "{entry.label}": this key refuses all deletes; {DELETES}',
                 entry.label,
                 reference.name,
             )

@@ -13,9 +13,10 @@ from stele.query.postgres.advice import SEQUENCES
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.comments import comment
 from stele.query.postgres.default_times import as_defined
+from stele.query.postgres.drops import drop_tables
 from stele.query.postgres.identity import MAXIMA, WIDENING, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
-from stele.query.postgres.key_names import ACTIONS, NO_ACTIONS, key_name
+from stele.query.postgres.key_names import ACTIONS, key_name
 from stele.query.postgres.relations import exists, missing, relations_named, relations_of, table_named
 from stele.query.postgres.renames import label_notices, rename_column, rename_constraint, rename_relation
 from stele.query.postgres.schema_steps import SchemaSteps, Step
@@ -24,13 +25,12 @@ from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft
 from stele.query.postgres.types import Type, field_of
 from stele.query.syntax.definitions import ACTIONS_MAX
-from stele.query.syntax.schema import CreateTable, DropTable, Table, path_of
+from stele.query.syntax.schema import CreateTable, Table, path_of
 from stele.rules.declaration import Field, quoted
-from stele.rules.differences import column_warnings, ignored
+from stele.rules.differences import column_warnings, comparable, ignored
 from stele.rules.field_notes import Identity
 from stele.rules.labels import columns_by_label, free_name, table_labelled, with_names
-from stele.rules.references import references_of
-from stele.rules.sql import Sql
+from stele.rules.sql import Action, Sql
 from stele.rules.table import TableEntry
 
 _TABLE_CONSTRAINTS = ("CONSTRAINT", "CHECK", "PRIMARY", "UNIQUE", "FOREIGN")
@@ -171,7 +171,7 @@ class DefinitionParser(IdentityParser):
                 stored = {
                     label: each.name for label, each in columns_by_label(found.declaration, found.sql).items()
                 }
-                declared = with_names(draft.declared, stored)
+                declared = with_names(comparable(draft.entry), stored)
                 self.ignored = CreateTable(found.name, {}, True, declared, bool(draft.write_once))
             return []
         for add in self._constraints:
@@ -251,9 +251,9 @@ class DefinitionParser(IdentityParser):
         elif self.take("DROP"):
             is_constraint = (kind := self.take("CONSTRAINT", "COLUMN")) and kind.word == "CONSTRAINT"
             is_optional, name = self.take_all("IF", "EXISTS"), self.name()
-            self.take("RESTRICT", "CASCADE")
+            cascades = self._cascades()
             if is_constraint:
-                draft.drop_constraint(name, is_optional)
+                draft.drop_constraint(name, is_optional, cascades=cascades)
             elif draft.has(name) or not is_optional:
                 draft.drop_column(name)
         elif self.take("ALTER"):
@@ -316,26 +316,14 @@ class DefinitionParser(IdentityParser):
     def _drop_tables(self) -> list[Step]:
         is_optional = self.take_all("IF", "EXISTS")
         names = self.listed(self.table_name)
-        self.take("RESTRICT", "CASCADE")
-        rest = [
+        cascades = self._cascades()
+        found = [
             table_named(self._tables, each).name for each in names if self._found(each) or not is_optional
         ]
-        steps: list[Step] = []
-        kept = dict(self._tables)
-        while rest := [each for each in rest if each in kept]:
-            referrers = {
-                each.table: name
-                for name, table in kept.items()
-                for each in references_of(table.declaration)
-                if each.table != name
-            }
-            free = [each for each in dict.fromkeys(rest) if each not in referrers]
-            if not free:
-                table, other = kept[rest[0]].label, kept[referrers[rest[0]]].label
-                message = f"cannot drop table {table} because table {other} references it"
-                raise self.error("2BP01", message, names[0].at)
-            steps += [DropTable(kept.pop(each).name, is_optional) for each in free]
-        return steps
+        return drop_tables(self._tables, found, is_optional=is_optional, cascades=cascades)
+
+    def _cascades(self) -> bool:
+        return not self.take("RESTRICT") and self.take("CASCADE") is not None
 
     # Columns and constraints.
 
@@ -352,13 +340,13 @@ class DefinitionParser(IdentityParser):
         """Parse the definition of a column that exists, and warn if it differs."""
         others, self._constraints = self._constraints, []
         trial, found = TableDraft(Table.new(draft.table.name), self._tables), draft.declared
-        trial.sql, stored = draft.sql, draft.column(name).name
+        trial.sql, stored = replace(draft.sql, foreign_keys=()), draft.column(name).name
         field = replace(self._column(trial, name), name=stored)
         trial.change(fields=tuple([field if each.name == stored else each for each in found.fields]))
         if stored not in found.primary_key:  # The column may reference its own table.
             trial.change(primary_key=found.primary_key)
         if self._complete_ignored(trial, f"field {quoted(name.text)}"):
-            self.warnings += column_warnings(quoted(stored), trial.declared, found)
+            self.warnings += column_warnings(quoted(stored), comparable(trial.entry), comparable(draft.entry))
         self._constraints = others
 
     def _column(self, draft: TableDraft, name: Identifier) -> Field:
@@ -421,8 +409,7 @@ class DefinitionParser(IdentityParser):
             self.need("REFERENCES")
             add = partial(draft.add_reference, name, own, self.table_name(), self.names())
             actions = self._referential_actions()
-            is_deferred = self.take_all("DEFERRABLE", "INITIALLY", "DEFERRED")
-            self._constraints.append(partial(add, actions=actions, is_deferred=is_deferred))
+            self._constraints.append(partial(add, **actions, **self._deferral()))
         else:
             return False
         self._count()
@@ -433,18 +420,32 @@ class DefinitionParser(IdentityParser):
             raise self.unsupported("NOT VALID")
         return True
 
-    def _referential_actions(self) -> str:
-        """Parse ON UPDATE and ON DELETE. Return their two letters in `ACTIONS`, in that order."""
+    def _referential_actions(self) -> dict[str, Action]:
+        """Parse ON UPDATE and ON DELETE into members of ForeignKey."""
         self.take_all("MATCH", "SIMPLE")
-        codes = dict(zip(("UPDATE", "DELETE"), NO_ACTIONS, strict=True))
+        actions: dict[str, Action] = {}
         while self.take("ON"):
-            event = self.need("DELETE", "UPDATE").word
-            codes[event] = next((code for code, each in ACTIONS.items() if self.take_all(*each.split())), "")
-            if not codes[event]:
+            member = f"on_{self.need('DELETE', 'UPDATE').word.lower()}"
+            action = next((each for each in ACTIONS.values() if self.take_all(*each.upper().split())), None)
+            if action is None or member in actions:
                 raise self.wrong()
             if self.next_is("("):
                 raise self.unsupported("an action with columns")
-        return "".join(codes.values())
+            actions[member] = action
+        return actions
+
+    def _deferral(self) -> dict[str, bool]:
+        """Parse DEFERRABLE and INITIALLY DEFERRED, in any order, into members of ForeignKey."""
+        deferrable = self.take("DEFERRABLE") is not None
+        deferred = (
+            self.take("INITIALLY") is not None and self.need("DEFERRED", "IMMEDIATE").word == "DEFERRED"
+        )
+        if (deferrable or deferred) and self.take_all("NOT", "DEFERRABLE"):
+            raise self.error("42601", "a deferred constraint must be DEFERRABLE")
+        return {
+            "deferrable": self.take("DEFERRABLE") is not None or deferrable or deferred,
+            "deferred": deferred,
+        }
 
     # Indexes.
 

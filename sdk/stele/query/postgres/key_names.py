@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from typing import cast
-
 from stele.rules.declaration import Declaration
-from stele.rules.field_notes import Actions, Notes
+from stele.rules.field_notes import Notes
 from stele.rules.keys import key_fields
 from stele.rules.references import AnyKey
 from stele.rules.sql import Action, ForeignKey
 
-ACTIONS = {"a": "NO ACTION", "r": "RESTRICT", "c": "CASCADE", "n": "SET NULL", "d": "SET DEFAULT"}
+ACTIONS: dict[str, Action] = {
+    "a": "no action",
+    "r": "restrict",
+    "c": "cascade",
+    "n": "set null",
+    "d": "set default",
+}
 """Foreign key actions by their codes in notes and in pg_constraint."""
-NO_ACTIONS = "aa"
 
 
 def key_name(table: str, declaration: Declaration | None) -> str:
@@ -25,37 +28,29 @@ def unique_names(declaration: Declaration | None) -> set[str]:
     return {name for each in _notes_of(declaration) for name in each.unique}
 
 
-def deferred_names(declaration: Declaration | None) -> set[str]:
-    """The names of a table's foreign keys that are checked only at the commit."""
-    return {name for each in _notes_of(declaration) for name in each.deferred}
-
-
-def noted_actions(declaration: Declaration | None, name: str) -> Actions | None:
-    """The actions of foreign key `name`; None if none are stored."""
-    found = (each for notes in _notes_of(declaration) for each in notes.actions if each.reference == name)
-    return next(found, None)
-
-
 def properties_of(declaration: Declaration | None, key: AnyKey) -> ForeignKey:
     """A foreign key with its actions and deferral. The noted actions of a `Reference` never run."""
     if isinstance(key, ForeignKey):
         return key
-    noted, is_deferred = noted_actions(declaration, key.name), key.name in deferred_names(declaration)
-    codes = (noted.on_delete, noted.on_update) if noted else NO_ACTIONS
-    on_delete, on_update = (cast("Action", ACTIONS[each].lower()) for each in codes)
+    notes = _notes_of(declaration)
+    noted = [each for found in notes for each in found.actions if each.reference == key.name]
+    on_delete, on_update = (noted[0].on_delete, noted[0].on_update) if noted else ("a", "a")
+    is_deferred = any(key.name in each.deferred for each in notes)
     columns = tuple([path[0] for path in key.fields])
-    return ForeignKey(key.name, columns, key.table, on_delete, on_update, is_deferred, is_deferred)
+    return ForeignKey(
+        key.name, columns, key.table, ACTIONS[on_delete], ACTIONS[on_update], *[is_deferred] * 2
+    )
 
 
-def delete_action(declaration: Declaration | None, name: str) -> str:
-    """The ON DELETE action of foreign key `name`, such as "CASCADE"."""
-    actions = noted_actions(declaration, name)
-    return "NO ACTION" if actions is None else ACTIONS[actions.on_delete]
+def code_of(action: Action) -> str:
+    return next(code for code, each in ACTIONS.items() if each == action)
 
 
-def defers_deletes(declaration: Declaration | None, name: str) -> bool:
-    """Whether PostgreSQL checks a delete against foreign key `name` only at the commit."""
-    return name in deferred_names(declaration) and delete_action(declaration, name) != "RESTRICT"
+def options_text(key: ForeignKey) -> str:
+    """The clauses that follow REFERENCES and its columns, as PostgreSQL prints them."""
+    actions = (("UPDATE", key.on_update), ("DELETE", key.on_delete))
+    text = "".join(f" ON {event} {action.upper()}" for event, action in actions if action != "no action")
+    return text + " DEFERRABLE" * key.deferrable + " INITIALLY DEFERRED" * key.deferred
 
 
 def _notes_of(declaration: Declaration | None) -> list[Notes]:

@@ -124,6 +124,20 @@ class Unused(msgspec.Struct, frozen=True, tag=True):
 Step = CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart | Run | Unused
 
 
+class Truncate(msgspec.Struct, frozen=True, tag=True):
+    """Delete all rows of tables. With `cascades`, also those of the tables that reference them."""
+
+    tables: tuple[str, ...]
+    cascades: bool
+
+
+class SetConstraints(msgspec.Struct, frozen=True, tag=True):
+    """Choose when a transaction checks the deferrable keys with these names, or without names all."""
+
+    names: tuple[str, ...]
+    is_deferred: bool
+
+
 class SchemaSteps(msgspec.Struct, frozen=True, tag=True):
     """The steps of one DDL statement. The node adds all of them to a transaction, or none."""
 
@@ -131,3 +145,5 @@ class SchemaSteps(msgspec.Struct, frozen=True, tag=True):
     warnings: tuple[str, ...] = ()
     ignored: CreateTable | None = None
     """The definition that CREATE TABLE IF NOT EXISTS skipped because the table already exists."""
+    key_command: Truncate | SetConstraints | None = None
+    """In place of steps, a statement that defines nothing. It involves tables that a client may not see."""

@@ -23,6 +23,7 @@ from stele.query.postgres import syntax, text_forms, zones
 from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.counter_functions import check_changes
 from stele.query.postgres.definitions import definition
+from stele.query.postgres.key_commands import key_command
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.scopes import Column, Scope, column_key
 from stele.query.postgres.sqlstates import Failed
@@ -39,11 +40,11 @@ from stele.rules.table import TableEntry
 Texts = Sequence[str | None]
 _Readers = Sequence[Callable[[str], Value]]
 
-_DEFINING = ("CREATE", "ALTER", "DROP", "COMMENT")
+_DEFINING = ("CREATE", "ALTER", "DROP", "TRUNCATE", "SET", "COMMENT")
 _OTHER_COMMANDS = words(
     "ABORT ANALYZE BEGIN CALL CHECKPOINT CLOSE CLUSTER COMMIT COPY DEALLOCATE DECLARE DISCARD DO END "
     "EXECUTE FETCH GRANT IMPORT LISTEN LOAD LOCK MERGE MOVE NOTIFY PREPARE REASSIGN REFRESH REINDEX "
-    "RELEASE RESET REVOKE ROLLBACK SAVEPOINT SECURITY SET SHOW START TRUNCATE UNLISTEN VACUUM"
+    "RELEASE RESET REVOKE ROLLBACK SAVEPOINT SECURITY SHOW START UNLISTEN VACUUM"
 )
 
 
@@ -114,7 +115,9 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
     text, tables, writable = analyzer.text, analyzer.tables, analyzer.writable
     parser = _parser(text)
     if parser.next_is(*_DEFINING):
-        steps, tag = definition(text, analyzer.schemas.values(), analyzer.declarations)
+        steps, tag = key_command(parser, analyzer.schemas) or definition(
+            text, analyzer.schemas.values(), analyzer.declarations
+        )
         made = PostgresPlan(0, _no_rows, schema_change=steps, command=tag)
         return _described(made, (), analyzer, _planner(analyzer, {}))
     is_explained = parser.next_is("EXPLAIN")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import UTC
-from itertools import count
+from itertools import count, filterfalse
 from typing import Any
 
 from msgspec.structs import replace
@@ -17,7 +17,7 @@ from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import MAXIMA, sequence_name, with_identity
-from stele.query.postgres.key_names import NO_ACTIONS, key_name
+from stele.query.postgres.key_names import key_name
 from stele.query.postgres.relations import Tables, exists, relations_of, table_named
 from stele.query.postgres.schema_steps import (
     Redeclare,
@@ -30,16 +30,16 @@ from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRON
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.types import INTEGERS, Type, field_of, of_field
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, Table, path_of
-from stele.rules.declaration import Check, Declaration, Field, Reference, folded, quoted
+from stele.rules.declaration import Check, Declaration, Field, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
-from stele.rules.field_notes import Actions, Identity, NoteName
+from stele.rules.field_notes import Identity, NoteName
 from stele.rules.initial_values import split_not_nulls, with_not_nulls
 from stele.rules.keys import key_fields
 from stele.rules.labels import columns_by_label, free_name
 from stele.rules.redeclaration import dropped_columns, pruned
-from stele.rules.references import References
-from stele.rules.sql import NO_SQL
+from stele.rules.references import AnyKey, References, keys_of, references_of
+from stele.rules.sql import NO_SQL, ForeignKey
 from stele.rules.table import TableEntry
 
 _SAME_VALUES = (INTEGERS, ("text", "varchar"), ("timestamp", "timestamptz"), ("bpchar",))
@@ -63,6 +63,8 @@ class TableDraft:
         """The new columns with the defaults that existing rows get, which a later action cannot change."""
         self._created: list[CreateIndex] = []
         self._dropped: list[str] = []
+        self._first: list[Step] = []
+        """The changes of other tables that this table's changes need."""
         self._restarts: list[Restart] = []
         self._unique: dict[str, str] = {}
         """Maps the name of each new unique constraint to its first column."""
@@ -189,10 +191,8 @@ class TableDraft:
         self.change(
             fields=tuple([each for each in declared.fields if each is not field]),
             checks=tuple([each for each in declared.checks if field.name not in columns_of(each.condition)]),
-            references=tuple(
-                [each for each in declared.references if all(path[0] != field.name for path in each.fields)]
-            ),
         )
+        self.drop_keys(lambda key: any(path[0] == field.name for path in key.fields))
         self.declared = pruned(self.declared)
         self.sql = self.sql.pruned(self.declared)
         for index in self.table.indexes:
@@ -220,9 +220,7 @@ class TableDraft:
         return next(name for end in names if (name := stem[: NAME_LENGTH_MAX - len(end)] + end) not in taken)
 
     def _constraint_name(self, name: Identifier | None, columns: Iterable[str], suffix: str) -> str:
-        taken = {each.name for each in self.declared.checks} | {
-            each.name for each in self.declared.references
-        }
+        taken = {each.name for each in (*self.declared.checks, *keys_of(self.entry))}
         if name is not None and name.text in taken:
             message = f'constraint "{name.text}" for relation "{self.label}" already exists'
             raise Invalid("42710", message, name.at)
@@ -272,10 +270,9 @@ class TableDraft:
         columns: Sequence[Identifier],
         target: Identifier,
         key: Sequence[Identifier],
-        *,
-        actions: str = NO_ACTIONS,
-        is_deferred: bool = False,
+        **properties: Any,
     ) -> None:
+        """Add a foreign key. `properties` are members of ForeignKey."""
         own = self._listed(columns)
         parent = self.entry if target.text == self.label else table_named(self._tables, target).entry
         wanted = key_fields(parent.declaration)
@@ -290,15 +287,27 @@ class TableDraft:
                 raise Invalid(
                     WRONG_TYPE, f"a column of type {given} cannot reference one of {needed}", column.at
                 )
-        made = Reference(
-            self._constraint_name(name, own, "fkey"), tuple([(each,) for each in own]), parent.name
-        )
-        self.declared = replace(pruned(self.declared), references=(*self.declared.references, made))
-        if is_deferred:
-            self.declared = _noted(self.declared, "deferred", {made.name: own[0]})
-        if actions != NO_ACTIONS:
-            note = Actions(made.name, on_update=actions[0], on_delete=actions[1]).note
-            self.declared = _noted(self.declared, "actions", {note: own[0]})
+        made = ForeignKey(self._constraint_name(name, own, "fkey"), own, parent.name, **properties)
+        self.sql = replace(self.sql, foreign_keys=(*self.sql.foreign_keys, made))
+
+    def drop_keys(self, is_dropped: Callable[[AnyKey], bool]) -> None:
+        self.change(references=tuple(filterfalse(is_dropped, self.declared.references)))
+        self.sql = replace(self.sql, foreign_keys=tuple(filterfalse(is_dropped, self.sql.foreign_keys)))
+
+    def drop_referring(self, others: Iterable[Table], what: str, *, cascades: bool) -> list[Step]:
+        """The steps that drop the keys of `others` to this table, which needs CASCADE, before `what` goes."""
+        steps = []
+        for other in others:
+            if all(each.table != self.table.name for each in keys_of(other)):
+                continue
+            if not cascades:
+                message = f"cannot drop {what} because table {other.label} references it: add CASCADE"
+                raise Invalid("2BP01", message)
+            child = TableDraft(other, self._tables)
+            child.drop_keys(lambda key: key.table == self.table.name)
+            steps += child.alteration()
+            self._tables = {**self._tables, other.name: replace(other, entry=child.entry)}
+        return steps
 
     def add_index(
         self,
@@ -324,20 +333,23 @@ class TableDraft:
             self._unique[text] = names[0]
         self._created.append(CreateIndex(self.table.name, text, tuple(map(quoted, names)), unique))
 
-    def drop_constraint(self, name: Identifier, is_optional: bool) -> None:
-        before = self.declared
-        self.change(
-            checks=tuple([each for each in before.checks if each.name != name.text]),
-            references=tuple([each for each in before.references if each.name != name.text]),
-        )
+    def drop_constraint(self, name: Identifier, is_optional: bool, *, cascades: bool) -> None:
+        before, keys = self.declared, keys_of(self.entry)
+        self.change(checks=tuple([each for each in before.checks if each.name != name.text]))
+        self.drop_keys(lambda key: key.name == name.text)
         key, label_of = key_name(self.table.name, before), self.table.sql.index_label
         if before.primary_key and name.text == label_of(key):
+            if any(each.table == self.table.name for each in keys) and not cascades:
+                raise Invalid("2BP01", f"cannot drop constraint {name.text}, which a key needs: add CASCADE")
+            self.drop_keys(lambda key: key.table == self.table.name)
+            others = [each for each in self._tables.values() if each.name != self.table.name]
+            self._first += self.drop_referring(others, f"constraint {name.text}", cascades=cascades)
             self.change(primary_key=())
             self.sql = self.sql.without_index(key)
             self._relations.discard(name.text)
         if found := [each for each in self.table.indexes if each.unique and label_of(each.name) == name.text]:
             self.drop_index(found[0].name)
-        elif self.declared == before and not is_optional:
+        elif self.declared == before and keys_of(self.entry) == keys and not is_optional:
             message = f'constraint "{name.text}" of relation "{self.label}" does not exist'
             raise Invalid("42704", message, name.at)
         self.declared, self.sql = pruned(self.declared), self.sql.pruned(self.declared)
@@ -381,11 +393,11 @@ class TableDraft:
     def alteration(self) -> list[Step]:
         self._name_sequences()
         ended = [*self._dropped, *[each.name for each in self._created]]
-        self.declared = _noted(pruned(self.declared, ended), "unique", self._unique)
+        self.declared = self._with_former_key(_noted(pruned(self.declared, ended), "unique", self._unique))
         steps: list[Step] = [DropIndex(self.table.name, each) for each in dict.fromkeys(self._dropped)]
         if (self.declared, self.sql, self.write_once) != (self._before, self.table.sql, None):
             steps += self._redeclarations()
-        return [*steps, *self._created, *self._restarts]
+        return [*self._first, *steps, *self._created, *self._restarts]
 
     def _redeclarations(self) -> list[Step]:
         """The steps that change the table's entry, and that give existing rows the values of new columns."""
@@ -424,6 +436,23 @@ class TableDraft:
         after, entry = None if stored == Declaration() else stored, self.table.entry
         step = Redeclare(entry.name, entry.declaration, after, after, self.write_once)
         return step if sql == self.table.sql else replace(step, sql=sql, replaced_sql=entry.sql)
+
+    @property
+    def tables(self) -> Tables:
+        """The other tables, without the keys that `drop_referring` has dropped."""
+        return self._tables
+
+    def _with_former_key(self, declared: Declaration) -> Declaration:
+        """Keep the notes of dropped foreign keys on the primary key, if a `Reference` to it fixes it."""
+        others = [each.declaration for each in self._tables.values() if each.name != self.table.name]
+        if all(each.table != self.table.name for other in others for each in references_of(other)):
+            return declared
+        former = key_fields(self.table.declaration)
+        by_rest = {each.with_note("deferred").with_note("actions"): each for each in former}
+        fields = [
+            by_rest.get(each.with_note("deferred").with_note("actions"), each) for each in declared.fields
+        ]
+        return replace(declared, fields=tuple(fields))
 
     def _check(self, declaration: Declaration) -> None:
         entries = [each.entry for each in self._tables.values()]

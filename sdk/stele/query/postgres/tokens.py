@@ -176,12 +176,20 @@ def _unescaped(value: str, at: int) -> str:
 
 
 def may_change(text: str) -> bool:
-    """Whether a statement changes rows, tables, indexes or counters."""
+    """Whether a statement changes rows, tables, indexes, counters, or the checks of its transaction."""
     found = (text[at:end].upper() for kind, _, at, end in spans(text) if kind != "space")
     word = next(found, "")
     if word not in ("", "EXPLAIN", "INSERT", "UPDATE") and calls(text, CHANGING_COUNTERS):
         return True
-    return (behind_with(found) if word == "WITH" else word) in (*DEFINING, "INSERT", "UPDATE", "DELETE")
+    if word == "SET":
+        return next(found, "") == "CONSTRAINTS"
+    return (behind_with(found) if word == "WITH" else word) in (
+        *DEFINING,
+        "INSERT",
+        "UPDATE",
+        "DELETE",
+        "TRUNCATE",
+    )
 
 
 def calls(text: str, functions: Iterable[str]) -> bool:
