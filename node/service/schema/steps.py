@@ -15,7 +15,7 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.service.constraint_validation import rules_in
 from node.service.referencing import check_targets, resolved
-from node.service.schema.declaring import Declaring
+from node.service.schema.declaring import Checks, Declaring
 from node.service.sender import Sender
 from node.service.writer import Origin, Writer, creation, index_creation, refusal, same_index
 from stele.format.errors import InvalidName
@@ -31,8 +31,8 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken, Waiver
 from stele.rules.index_layout import IndexInvalid, is_rekeyed
 from stele.rules.keys import document_key
-from stele.rules.names import check_name_free
-from stele.rules.references import split_keys, with_keys
+from stele.rules.names import check_name_free, name_protection
+from stele.rules.references import keys_of, split_keys, with_keys
 from stele.rules.sql import NO_SQL, ForeignKey
 from stele.rules.system import check_not_reserved
 from stele.rules.table import IndexDefinition, Table, TableEntry
@@ -66,6 +66,7 @@ class Defining:
     transaction: Transaction
     is_postgres: bool = False
     warnings: list[str] = field(default_factory=list)
+    checks: Checks = field(default_factory=Checks)
 
     async def create_table(self, change: CreateTable) -> None:
         name, view = change.table, self.transaction.view
@@ -87,12 +88,22 @@ class Defining:
         )
         with _as_refusal():
             if known is None or known.state == "dropped":
-                protected = self.writer.store.protected_tables(view.ledger, name)
-                check_name_free(name, protected, self.writer.stamps.now_us())
+                self._check_name_free(name)
             self._check(known, entry, seq)
             if state.phase == "live":
                 check_not_reserved(name)
         self._add(_creation(view.ledger, entry, self._origin()), entry, seq)
+
+    def _check_name_free(self, name: str) -> None:
+        """Raise RuleBroken if a new table would hide a protected one, even one that the transaction drops."""
+        now_us, protected = (
+            self.writer.stamps.now_us(),
+            self.writer.store.protected_tables(self._ledger, name),
+        )
+        for each in self.transaction.pending.tables.values():
+            if each.name.lower() == name.lower() and (kept := name_protection(each.definition, now_us, True)):
+                protected[each.name] = kept
+        check_name_free(name, protected, now_us)
 
     def compare(self, change: CreateTable) -> None:
         """Warn if the table that CREATE TABLE IF NOT EXISTS has found differs from the statement's."""
@@ -212,7 +223,9 @@ class Defining:
         self._derive_keys(before, entry)
         tested = replace(entry, declaration=step.tested or entry.declaration)
         if _obeyed(tested) != _obeyed(before):
-            await self.declaring.validate(self.sender, transaction, before, tested, added=step.added)
+            await self.declaring.validate(
+                self.sender, transaction, before, tested, added=step.added, request=self.checks
+            )
         states = {each.name: each.state for each in transaction.view.indexes(info.name)}
         command = commands.DeclareTable(
             self._ledger,
@@ -266,7 +279,9 @@ class Defining:
     async def _build_at_commit(self, entry: TableEntry, index: IndexDefinition, *, is_enforced: bool) -> None:
         validation = None
         if is_enforced:
-            validation = await self.declaring.validate(self.sender, self.transaction, entry, entry, index)
+            validation = await self.declaring.validate(
+                self.sender, self.transaction, entry, entry, index, request=self.checks
+            )
         self.transaction.pending = self.transaction.pending.with_index(entry.name, index.name, validation)
 
     @property
@@ -305,6 +320,8 @@ class Defining:
                 self._check_label(entry)
         declared = None if known is None or entry.is_creation else with_keys(known.entry)
         check_targets(view, self.sender.principal, declared, entry)
+        for each in keys_of(entry):
+            self.transaction.remember_key(CATALOGUE_TABLE, each.table)
         state = self.writer.store.machine.ledgers[view.ledger]
         if refused := table_refusal(state, entry, seq, legacy_at(LATEST_VERSION)):
             raise refusal(refused)
