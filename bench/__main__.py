@@ -12,6 +12,7 @@ SUBJECTS = (
     "writes",
     "transfers",
     "queries",
+    "migrations",
     "proofs",
     "scans",
     "size",

@@ -1,0 +1,1 @@
+"""Definitions on a large table, and large transactions."""
