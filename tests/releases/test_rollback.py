@@ -1,9 +1,9 @@
-"""A cluster moves from the last release to this code, back and forward again, under writes.
+"""A cluster moves from the last release halfway to this code, back, and all the way, under writes.
 
 A tree is the folder with a release's code, or None for this checkout.
 
-In each direction, a node installs a snapshot from the other version, and a backup is restored. The test
-uses plain documents, without TLS or access control.
+In each direction, a node installs a snapshot from the other version. After the whole upgrade, the way back is
+the backup from before it. The test uses plain documents, without TLS or access control.
 """
 
 import json
@@ -16,6 +16,7 @@ import pytest
 
 from stele.client import BlockingClient
 from storage.check import fsck
+from storage.versions.command_versions import LATEST_VERSION
 from tests import commands
 from tests.cluster.members import LEDGER, NODE_MODULE, Members
 from tests.releases import PREVIOUS, python, tree_of
@@ -25,6 +26,7 @@ from tests.waiting import eventually
 pytestmark = pytest.mark.system
 
 INSTALLING = "installing a snapshot"
+OPEN = "import pathlib, sys; from storage.store import Store; Store.open(pathlib.Path(sys.argv[1]))"
 PADDING = {"text": random.Random(1).randbytes(50_000).hex()}
 
 
@@ -116,8 +118,8 @@ def check_restore(backup, tree, writer, policy):
     folder = backup.place.parent
     restored = Members(folder, ids=["n3"])
     restored.trees["n3"] = tree
-    steled(None, "check-backup", backup.place, "--policy", policy)
-    stele(None, "backup", "restore", backup.place, folder / "n3")
+    steled(tree, "check-backup", backup.place, "--policy", policy)
+    stele(tree, "backup", "restore", backup.place, folder / "n3")
     if tree is not None:
         steled(tree, "fsck", folder / "n3")
     steled(tree, "recover", "--config", folder / "n3.toml", "--reason", "a fire")
@@ -143,11 +145,12 @@ def test_a_cluster_moves_forward_back_and_forward_under_writes(tmp_path, monkeyp
         stele(old, "policy", "make", LEDGER, "-o", policy, "--endpoints", urls[0])
         with writing(old, policy, urls) as writer:
             old_backup = back_up(members, writer, "of-old")
-            # n2 needs no snapshot, so each version keeps working on the files of the other.
-            move(members, writer, new, ["n0", "n1", "n2"])
-            new_backup = back_up(members, writer, "of-new")
-            move(members, writer, old, ["n1", "n2", "n0"])
+            shutil.copytree(old_backup.place.parent, tmp_path / "way-back")
+            # n1 needs no snapshot, so each version keeps working on the files of the other.
+            move(members, writer, new, ["n0", "n1"])
+            move(members, writer, old, ["n0", "n1"])
             move(members, writer, new, ["n0", "n2", "n1"], is_emptied=True)
+            new_backup = back_up(members, writer, "of-new")
         with BlockingClient(urls) as client:
             assert stored_writes(client.ledger(LEDGER)) == writer.acknowledged()
         for tree in (old, new):
@@ -159,4 +162,7 @@ def test_a_cluster_moves_forward_back_and_forward_under_writes(tmp_path, monkeyp
     for node_id in members.http:
         assert fsck.check(tmp_path / node_id).findings == []
     check_restore(old_backup, new, writer, policy)
-    check_restore(new_backup, old, writer, policy)
+    check_restore(new_backup, new, writer, policy)
+    with pytest.raises(AssertionError, match=f"requires version {LATEST_VERSION}"):
+        python(old, "-c", OPEN, tmp_path / "n0")
+    check_restore(old_backup._replace(place=tmp_path / "way-back" / "backups"), old, writer, policy)

@@ -10,7 +10,7 @@ from http.client import HTTPConnection
 import pytest
 
 from node.demo import sample
-from stele.client import BlockingClient, Put, TrustPolicy
+from stele.client import BlockingClient, Put, SteleError, TrustPolicy
 from storage.check import fsck
 from tests.background_work import until_built
 from tests.cluster.cluster import Cluster
@@ -112,6 +112,15 @@ def prove_balance(urls, policy):
             assert (sorted(rows), rows.complete) == (expected, True)
 
 
+def migrate(urls):
+    """Create a table and write to it in one transaction, which the release's nodes cannot apply."""
+    with BlockingClient(urls) as client:
+        transaction = client.ledger(LEDGER).begin()
+        transaction.query("CREATE TABLE migrated")
+        transaction.query("INSERT INTO migrated VALUE {'n': 1}")
+        transaction.commit()
+
+
 def prepare(members, release, policy):
     """Store the postings, and let the release make a policy. Returns the URLs of the nodes."""
     members.create(members.settled())
@@ -159,6 +168,11 @@ def test_an_upgrade_under_writes_loses_and_doubles_nothing(tmp_path):
         with writing(tree_of(PREVIOUS), policy, urls) as writer:
             for _ in one_by_one(members):
                 writer.write_more()
+                if members.trees:
+                    with pytest.raises(SteleError) as refusal:
+                        migrate(urls)
+                    assert refusal.value.problem.slug == "upgrade-incomplete"
+            migrate(urls)
             prove_balance(urls, policy)
             writer.write_more()
         check_writes(members, urls, writer.acknowledged(), policy)
