@@ -1,12 +1,18 @@
 """Definitions in open transactions, through three nodes in this process."""
 
-# ruff: noqa: F811
+# ruff: noqa: F811, S608
 
+from functools import partial
 from itertools import count
 
+import psycopg
 import pytest
 
+from node.service.schema import declaring
+from stele.client.queries.postgres import Statement
+from tests.client.postgres_migrations import differences
 from tests.client.test_postgres_statements import client, cluster, failure, run, sql, sqlstate  # noqa: F401
+from tests.postgres_server import running
 
 pytestmark = pytest.mark.system
 
@@ -15,11 +21,15 @@ MANY = 2_500
 """More rows than a commit indexes at once."""
 
 
-@pytest.fixture
-async def ledger(client):
+async def new_ledger(client):
     name = f"migrated{next(_numbers)}"
     await client.create_ledger(name)
     return client.ledger(name)
+
+
+@pytest.fixture
+async def ledger(client):
+    return await new_ledger(client)
 
 
 @pytest.fixture
@@ -75,3 +85,141 @@ async def test_partiql_defines_in_a_transaction(ledger):
     await ledger.transact(migrate)
     assert await ledger.query("SELECT VALUE vin FROM cars WHERE vin = 'b'") == ["b"]
     assert [each.state for each in (await ledger.table("cars")).indexes] == ["ready"]
+
+
+async def size(ledger):
+    return (await ledger.info()).size
+
+
+@pytest.mark.parametrize("rounds", [12, pytest.param(600, marks=pytest.mark.slow)])
+async def test_random_migrations_agree_with_postgres(client, rounds):
+    with running() as server, psycopg.connect(server.dsn, autocommit=True) as connection:
+        found = [each async for each in differences(partial(new_ledger, client), connection, rounds)]
+    assert not found, "\n\n".join(f"{text}\nStele: {ours}\nPostgreSQL: {theirs}" for text, ours, theirs in found)
+
+
+async def test_a_rollback_and_a_failed_statement_undo_definitions(ledger, db):
+    before = await size(ledger)
+    tx = await begun(db, "CREATE TABLE u (id serial PRIMARY KEY); INSERT INTO u DEFAULT VALUES")
+    async for _ in tx.run(Statement("DROP TABLE u, t"), savepoint=0):
+        pass
+    await script(tx, "CREATE TABLE t (other text); INSERT INTO t VALUES ('x')")
+    assert await script(tx, "SELECT * FROM t") == [["x"]]
+    assert await tx.roll_back_to(0) is None
+    assert await sqlstate(run(tx, "ALTER TABLE t ADD code text, ADD CHECK (n > 10)")) == "23514"
+    await run(tx, "UPDATE t SET n = 1")
+    assert await sqlstate(run(tx, "ALTER TABLE t ADD code text, ADD UNIQUE (n)")) == "23505"
+    assert await script(tx, "SELECT * FROM t, u ORDER BY t.id") == [
+        ["1", "a", "1", "1"],
+        ["2", "b", "1", "1"],
+    ]
+    await tx.abort()
+    assert await size(ledger) == before
+
+
+async def test_a_name_is_dropped_and_created_again(ledger, db):
+    tx = await begun(
+        db,
+        "UPDATE t SET n = 0; DROP TABLE t; CREATE TABLE t (id serial PRIMARY KEY, n text UNIQUE);"
+        "INSERT INTO t (n) VALUES ('old'); DROP TABLE t; CREATE TABLE t (id serial PRIMARY KEY, n text);"
+        "INSERT INTO t (n) VALUES ('new'), ('new'); UPDATE t SET id = 7 WHERE id = 2",
+    )
+    await tx.commit()
+    await (
+        await begun(db, "CREATE TABLE v (id int PRIMARY KEY); INSERT INTO v VALUES (1); UPDATE v SET id = 2")
+    ).commit()
+    await run(db, "INSERT INTO t (n) VALUES ('later')")
+    assert await script(db, "SELECT * FROM t ORDER BY id") == [["1", "new"], ["3", "later"], ["7", "new"]]
+
+
+async def test_buffered_rows_get_the_keys_of_a_new_primary_key(ledger, db):
+    tx = await begun(db, "CREATE TABLE u (a int, b int); INSERT INTO u VALUES (1, 0); CREATE INDEX ON u (b)")
+    await run(tx, "INSERT INTO u VALUES (2, 0)")
+    assert await sqlstate(run(tx, "ALTER TABLE u ADD PRIMARY KEY (b)")) == "23505"
+    await run(tx, "ALTER TABLE u ADD PRIMARY KEY (a)")
+    await tx.commit()
+    assert [each.key async for each in ledger.scan("u")] == ["1", "2"]
+
+
+async def test_changes_of_one_table_share_a_block(ledger, db):
+    before = await size(ledger)
+    text = "CREATE TABLE u (a int); ALTER TABLE u ADD b int; ALTER TABLE t ADD c int; ALTER TABLE t ADD d int"
+    await (await begun(db, text)).commit()
+    blocks = [await ledger.block(seq) for seq in range(before, await size(ledger))]
+    assert sum(each["header"]["kind"] != "seal" for each in blocks) == 2
+    await (
+        await begun(db, "ALTER TABLE t ADD CONSTRAINT c CHECK (n > 0); ALTER TABLE t DROP CONSTRAINT c")
+    ).commit()
+
+
+async def test_a_pending_unique_index_is_enforced_in_a_large_table(db):
+    await run(db, f"INSERT INTO t SELECT g, 'm' || g, g * 100 FROM generate_series(3, {MANY}) g")
+    tx = await begun(db, "CREATE UNIQUE INDEX one ON t (mail); INSERT INTO t VALUES (0, 'own', 0)")
+    for mail in ("m999", "own"):
+        assert await sqlstate(run(tx, f"INSERT INTO t VALUES (-1, '{mail}', 0)")) == "23505"
+    await run(tx, "INSERT INTO t VALUES (-1, 'm998', 5) ON CONFLICT (mail) DO UPDATE SET n = 5")
+    await script(tx, "UPDATE t SET mail = 'moved' WHERE id = 999; INSERT INTO t VALUES (-2, 'm999', 0)")
+    late = await begun(db, "CREATE UNIQUE INDEX two ON t (n); INSERT INTO t VALUES (-3, 'x', 7)")
+    await run(db, "UPDATE t SET n = 7 WHERE id = 997")
+    assert await sqlstate(late.commit()) == "23505"
+    await tx.commit()
+    assert await script(db, "SELECT id FROM t WHERE mail IN ('m998', 'm999') ORDER BY n") == [["-2"], ["998"]]
+    assert await sqlstate(run(db, "INSERT INTO t VALUES (-4, 'm997', 0)")) == "23505"
+
+
+@pytest.mark.extended
+async def test_puts_cannot_evade_a_pending_unique_index(ledger, db):
+    await run(db, f"INSERT INTO t SELECT g, 'm' || g, g FROM generate_series(3, {MANY}) g")
+
+    async def migrate(tx):
+        await tx.query("CREATE UNIQUE INDEX ON t (mail)")
+        await tx.put("t", "0", {"id": 0, "mail": "m999"})
+
+    assert (await failure(ledger.transact(migrate))).slug == "unique-violation"
+    assert await ledger.indexes("t") == []
+
+
+@pytest.mark.parametrize(
+    ("migration", "other", "expected"),
+    [
+        ("ALTER TABLE t ADD CHECK (n > 0)", "INSERT INTO t VALUES (3, 'c', 0)", "23514"),
+        ("ALTER TABLE t ADD CHECK (n > 0)", "INSERT INTO t VALUES (3, 'c', 1)", None),
+        ("ALTER TABLE t ALTER n SET NOT NULL", "INSERT INTO t VALUES (3, 'c', NULL)", "23502"),
+        ("CREATE UNIQUE INDEX ON t (mail)", "INSERT INTO t VALUES (3, 'a', 1)", "23505"),
+        ("ALTER TABLE p ADD FOREIGN KEY (t) REFERENCES t", "DELETE FROM t WHERE id = 1", "23503"),
+        ("ALTER TABLE p ADD FOREIGN KEY (t) REFERENCES t", "INSERT INTO p VALUES (9)", "23503"),
+        ("ALTER TABLE t ADD a int", "ALTER TABLE t ADD b int", "40001"),
+        ("CREATE TABLE u (a int)", "CREATE TABLE u (b int)", "40001"),
+        ("CREATE TABLE u (a int REFERENCES t)", "DROP TABLE t", "40001"),
+        ("INSERT INTO p VALUES (2)", "ALTER TABLE p ADD b int", "40001"),
+        ("DROP TABLE t", "CREATE TABLE u (b int)", None),
+    ],
+)
+async def test_the_commit_sees_concurrent_changes(ledger, db, migration, other, expected):
+    await script(db, "CREATE TABLE p (t int); INSERT INTO p VALUES (1)")
+    tx = await begun(db, f"CREATE TABLE mark (a int); {migration}")
+    await run(db, other)
+    assert await sqlstate(tx.commit()) == expected if expected else await tx.commit() is None
+    assert ("mark" in await names(ledger)) == (expected is None)
+
+
+async def test_a_run_does_not_free_the_name_of_a_retained_table(ledger, db):
+    await run(db, "CREATE TABLE kept (a int)")
+    await ledger.set_retention("kept", keep_days=1)
+    tx = await begun(db, "INSERT INTO kept VALUES (1); DROP TABLE kept")
+    for name in ("kept", '"Kept"'):
+        assert (await failure(run(tx, f"CREATE TABLE {name} (a int)"))).slug == "retained"
+    await tx.abort()
+
+
+@pytest.mark.extended
+async def test_a_long_validation_is_resumed_in_a_transaction(db, monkeypatch):
+    await run(db, "INSERT INTO t SELECT g, 'm' || g, g + 5000 FROM generate_series(3, 1200) g")
+    monkeypatch.setattr(declaring, "CHECK_TIMEOUT_S", -1)
+    tx = await begun(db, "CREATE TABLE u (a int)")
+    await script(
+        tx, "DELETE FROM t WHERE id = 2; ALTER TABLE t ADD CHECK (n > 0), ADD UNIQUE (mail), ADD UNIQUE (n)"
+    )
+    await run(db, "INSERT INTO t SELECT g, 'm' || g, g FROM generate_series(2001, 2002) g")
+    assert await sqlstate(run(tx, "INSERT INTO t VALUES (0, 'a', 1)")) == "23505"
+    await tx.commit()
