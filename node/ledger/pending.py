@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
+from node.ledger.validation import Validation
 from stele.rules.index_layout import Layout, key_in
 from stele.rules.references import References
 from storage import limits
@@ -17,9 +18,6 @@ from storage.key_survey import KeySurvey
 from storage.ledger_state import TableState
 from storage.scans import Content, Revision
 from storage.view import IndexPage, SchemaStamp, TableInfo, View
-
-if TYPE_CHECKING:
-    from node.service.constraint_validation import Validation
 
 Definition = CreateTable | DeclareTable | DropTable | CreateIndex | DropIndex
 

@@ -25,9 +25,9 @@ from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
 from node.ledger.turns import TURN_WAIT_S_MAX
+from node.ledger.validation import InvalidDocument, Validation
 from node.problems import Problem
 from node.service.authors import principal_in
-from node.service.constraint_validation import InvalidDocument, Validation
 from node.service.referencing import check_targets, concealed, resolved
 from node.stamps import Stamps
 from stele.format.names import table_name

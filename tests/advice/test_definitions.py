@@ -54,7 +54,7 @@ def test_the_obstacle_of_a_definition_is_removed(declared, obstacle, wanted, adv
 
 @pytest.mark.parametrize("index", [PROVABLE, UNIQUE])
 def test_an_index_is_created_again_after_a_change_of_type(declared, monkeypatch, index):
-    monkeypatch.setattr("node.service.constraint_validation.UNIQUE_VALUES_MAX", 0)
+    monkeypatch.setattr("node.ledger.validation.UNIQUE_VALUES_MAX", 0)
     declared.query(index)
     with pytest.raises(SteleError, match=r"(?i)drop .* create (it|the index) again"):
         declared.query(RETYPE)

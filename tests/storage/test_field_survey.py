@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.service.constraint_validation import InvalidDocument, Validation
+from node.ledger.validation import InvalidDocument, Validation
 from stele.rules.declaration import Declaration, Field
 from stele.rules.sql import NO_SQL
 from stele.rules.table import TableEntry

@@ -13,8 +13,7 @@ from msgspec import structs
 from node import limits
 from node.ledger.pending import Validated, WrittenView
 from node.ledger.transaction import Transaction
-from node.problems import Problem
-from node.service.constraint_validation import (
+from node.ledger.validation import (
     UNIQUE_VALUES_MAX,
     Duplicate,
     InvalidDocument,
@@ -22,6 +21,7 @@ from node.service.constraint_validation import (
     Validation,
     rules_in,
 )
+from node.problems import Problem
 from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.rules.declaration import Declaration

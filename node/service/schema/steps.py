@@ -12,8 +12,8 @@ from msgspec.structs import asdict, replace
 from node.access.roles import require
 from node.ledger.pending import Definition
 from node.ledger.transaction import Transaction
+from node.ledger.validation import rules_in
 from node.problems import Problem
-from node.service.constraint_validation import rules_in
 from node.service.referencing import check_targets, resolved
 from node.service.schema.declaring import Checks, Declaring
 from node.service.sender import Sender

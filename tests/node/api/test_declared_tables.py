@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from node.service import constraint_validation
+from node.ledger import validation
 from node.service.schema import declaring
 from stele.client import BlockingClient, ConstraintViolation
 from storage import limits
@@ -263,7 +263,7 @@ def test_a_unique_index_cannot_be_broken_by_a_declaration(node, ledger, monkeypa
     assert patch(node, ledger, fields=fields).slug == "unique-violation"
     node.ask("DELETE", path_of(ledger, "b"))
     with monkeypatch.context() as patched:
-        patched.setattr(constraint_validation, "UNIQUE_VALUES_MAX", 1)
+        patched.setattr(validation, "UNIQUE_VALUES_MAX", 1)
         assert patch(node, ledger, fields=fields).slug == "rule-refused"
     assert patch(node, ledger, fields=fields).status == 200
     assert node.ask("PUT", path_of(ledger, "b"), {"amount": "9.500"}).slug == "unique-violation"
