@@ -6,7 +6,7 @@ an idempotency key, into a declared table with a provable index. Another client 
 of accounts under a trust policy. These clients have only the roles `writer` and `reader` on that table, and
 the archiver has only `backup`. On two cores, the fill and the final verification add up to an hour.
 
-In the first quarter, the cluster is upgraded, returned to the previous release, and upgraded again.
+In the first quarter, two nodes are upgraded and returned to the previous release, and then all are upgraded.
 After that, an archiver runs, a client commits nested transactions through a gateway, and one node is never
 restarted. The schedule in steps.py also has backups, erasures, expiry, a replaced member, a handover, killed
 leaders and a rehearsal. In the end, all nodes and the archiver are killed under load, and three new voters

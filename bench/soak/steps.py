@@ -3,7 +3,7 @@
 import asyncio
 import random
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -89,23 +89,28 @@ class Soak:
         )
 
 
+async def partial_upgrade(soak: Soak) -> str:
+    """One node keeps the previous release, because a cluster cannot return from a whole upgrade."""
+    return await _restart_with(soak, soak.current, soak.cluster.nodes[:-1])
+
+
 async def upgrade(soak: Soak) -> str:
-    return await _restart_with(soak, soak.current)
+    return await _restart_with(soak, soak.current, soak.cluster.nodes)
 
 
 async def rollback(soak: Soak) -> str:
-    return await _restart_with(soak, soak.previous)
+    return await _restart_with(soak, soak.previous, soak.cluster.nodes[:-1])
 
 
-async def _restart_with(soak: Soak, code: Code) -> str:
+async def _restart_with(soak: Soak, code: Code, nodes: Sequence[Node]) -> str:
     away = []
-    for node in soak.cluster.nodes:
+    for node in nodes:
         began_s = soak.record.now_s()
         await soak.stop(node)
         node.code = code
         await soak.cluster.start(node)
         away.append(f"{node.id} {soak.record.now_s() - began_s:.0f} s")
-    return f"all nodes run {code.name}; from the stop until caught up: {', '.join(away)}"
+    return f"{len(nodes)} nodes run {code.name}; from the stop until caught up: {', '.join(away)}"
 
 
 async def backup(soak: Soak) -> str:
@@ -232,7 +237,7 @@ async def killed_leader(soak: Soak) -> str:
 
 SCHEDULE: tuple[tuple[float, Callable[[Soak], Awaitable[str]]], ...] = (
     (0.02, backup),
-    (0.05, upgrade),
+    (0.05, partial_upgrade),
     (0.09, erasure),
     (0.13, rollback),
     (0.17, erasure),

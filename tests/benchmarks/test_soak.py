@@ -231,12 +231,15 @@ def test_the_upgrades_are_reported_apart_from_the_rest(tmp_path):
     assert rows in plan.output.read_text()
 
 
-@pytest.mark.parametrize(("step", "name"), [(steps.upgrade, "new"), (steps.rollback, "old")])
-async def test_each_node_starts_with_the_other_release(tmp_path, step, name):
+@pytest.mark.parametrize(
+    ("step", "names"),
+    [(steps.partial_upgrade, ["new"]), (steps.rollback, ["old"]), (steps.upgrade, ["new", "new"])],
+)
+async def test_only_the_last_upgrade_restarts_every_node(tmp_path, step, names):
     soak, started = imitated(tmp_path, AsyncMock(), AsyncMock()), []
     soak.cluster.start.side_effect = lambda node: started.append(node.code.name)
     await step(soak)
-    assert started == [name, name]
+    assert started == names
 
 
 async def test_a_node_that_has_ended_is_a_failure(tmp_path):

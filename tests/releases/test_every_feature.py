@@ -1,7 +1,7 @@
 """A release's cluster that uses its features is upgraded. programs/features.py is its client.
 
-A cluster of the last release is upgraded under writes, goes back, and is upgraded again. Earlier clusters and
-their clients stop, upgrade and start. As a release, None stands for this checkout.
+A cluster of the last release is half upgraded under writes, goes back, and is then upgraded. Earlier clusters
+and their clients stop, upgrade and start. As a release, None stands for this checkout.
 
 The test checks the rules and the answers about the past after each step. Its HSM is SoftHSM, and Kafka, S3
 and Kinesis are mocks.
@@ -275,12 +275,12 @@ def aws_credentials():
     return {"key_id": key_id, "secret": secret}
 
 
-def move_under_writes(members, release):
-    """Restart each node with a release, and yield after each."""
+def move_under_writes(members, release, node_ids):
+    """Restart these nodes with a release, and yield after each."""
     with connect() as client:
         earlier = stored_writes(client.ledger("books"))
     with writing(tree_of(members.release), Path("policy"), map(members.url, members.voters)) as writer:
-        for node_id in members.http:
+        for node_id in node_ids:
             members.stop(node_id)
             if release is not None:
                 run(release, "node.cli.main", f"fsck {members.root / node_id}")
@@ -490,7 +490,7 @@ def use_features_of_0_4(payer):
 def services_in_use(members, aws, destinations):
     """Add the features of 0.3.0 to those of 0.2.0.
 
-    Yields a function that moves the nodes and services to a release, and the gateway's application. The
+    Yields a function that upgrades the nodes and services, and the gateway's application. The
     function also takes other services that must stop with all nodes.
     """
     release = members.release
@@ -520,20 +520,22 @@ def services_in_use(members, aws, destinations):
         check_services(release)
         file_checks = write_files(release)
 
-        def move(target, *others):
+        def upgrade(*others):
             if release != PREVIOUS:
                 stop_upgrade_start(members, (source, gateway, *others))
                 check_services(None)
                 check_answers()
                 return
-            for _ in move_under_writes(members, target):
-                check_services(release)
-                check_answers()
+            some = members.voters[:-1]  # A cluster cannot return once all of its nodes are upgraded.
+            for target, node_ids in ((None, some), (release, some), (None, members.http)):
+                for _ in move_under_writes(members, target, node_ids):
+                    check_services(release)
+                    check_answers()
             for service in (source, gateway):
-                service.restart(target and tree_of(target))
-                check_services(target)
+                service.restart(None)
+                check_services(None)
 
-        yield move, payer
+        yield upgrade, payer
         shop.stop()
         payer.stop()
         stele(f"source compare {MIRROR} {postgres.dsn} --policy policy")
@@ -560,8 +562,8 @@ def services_in_use(members, aws, destinations):
 
 @pytest.mark.parametrize("release", [V0_3])
 def test_a_source_a_gateway_and_a_standby_are_upgraded(members, aws, destinations):
-    with services_in_use(members, aws, destinations) as (move, _):
-        move(None)
+    with services_in_use(members, aws, destinations) as (upgrade, _):
+        upgrade()
 
 
 def load_seats(payer):
@@ -620,25 +622,21 @@ def check_receipt_of_changes(release):
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize("release", [V0_4, V0_5, V0_6, V0_7, V0_8])
 def test_every_feature_and_service_is_upgraded(release, members, aws, destinations):
-    with services_in_use(members, aws, destinations) as (move, payer), connect() as client:
+    with services_in_use(members, aws, destinations) as (upgrade, payer), connect() as client:
         load_seats(payer)
-        fills = 0
-        check_seats(payer, fills)
+        check_seats(payer, 0)
         run(release, "stele.cli", f"period rotate {ARCHIVE} --policy policy")
         with services.receiver(tree_of(release), LOGS) as (receiver, shipper):
             shipper.ship_more()
-            for target in (None, release, None) if release == PREVIOUS else (None,):
-                move(target, receiver)
-                run(target, "stele.cli", f"period rotate {LOGS} --policy policy")
-                shipper.ship_more()
-                receiver.restart(target and tree_of(target))
-                shipper.ship_more()
-                if target is None:
-                    fills += 1
-                    add_schema_file(fills)
-                stele(f"schema apply {PAYMENTS} schema")  # After the way back, it must repeat nothing.
-                check_seats(payer, fills)
-                check_receipt_of_changes(target)
+            upgrade(receiver)
+            run(None, "stele.cli", f"period rotate {LOGS} --policy policy")
+            shipper.ship_more()
+            receiver.restart(None)
+            shipper.ship_more()
+            add_schema_file(1)
+            stele(f"schema apply {PAYMENTS} schema")
+            check_seats(payer, 1)
+            check_receipt_of_changes(None)
         periods = [each.name for each in client.ledgers() if re.match(rf"{LOGS}-\d", each.name)]
         assert len(periods) > 1
         shipper.check_records(map(client.ledger, periods))
