@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 
 from node.problems import Problem
+from node.service.labelled_errors import add_labels
 from stele.query.postgres.advice import DELETES
 from stele.rules.declaration import Declaration, path_text, quoted
 from stele.rules.references import with_keys
@@ -78,3 +79,5 @@ def _add_names(problem: Problem, store: Store, ledger: str, named: dict[str, str
     problem.members["table"] = named["table"]
     if constraint := references[0] if len(references) == 1 else named.get("index"):
         problem.members["constraint"] = constraint
+    if state is not None:
+        add_labels(problem, store.view(ledger))

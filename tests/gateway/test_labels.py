@@ -56,6 +56,7 @@ def active(ledger):
 def test_a_table_without_rows_gets_other_stored_names(sql, ledger, separator):
     renames = """
         ALTER TABLE a RENAME mail TO email
+        ALTER TABLE a RENAME id TO no
         ALTER INDEX by_n RENAME TO by_both
         ALTER TABLE a RENAME TO parent
         ALTER TABLE b RENAME TO a
@@ -69,7 +70,7 @@ def test_a_table_without_rows_gets_other_stored_names(sql, ledger, separator):
         "by_both": ["n", "m"],
     }
     sql.execute("INSERT INTO parent (email) VALUES ('x'); INSERT INTO a (a) VALUES (1)")
-    assert ledger.get("parent", "1").data == {"id": 1, "email": "x", "n": 1, "m": None}
+    assert ledger.get("parent", "1").data == {"no": 1, "email": "x", "n": 1, "m": None}
 
 
 def test_a_rename_keeps_the_expiry_and_the_counter_of_a_table_without_rows(sql, ledger):
@@ -77,9 +78,10 @@ def test_a_rename_keeps_the_expiry_and_the_counter_of_a_table_without_rows(sql, 
     ledger.set_retention("e", keep_days=0, erase_after_days=5)
     sql.execute("ALTER SEQUENCE c_id_seq RESTART WITH 70")
     sql.execute("ALTER TABLE e RENAME TO f; ALTER TABLE c RENAME id TO no; ALTER TABLE c RENAME TO d")
+    sql.execute("CREATE TABLE n (id serial); ALTER SEQUENCE n_id_seq RESTART 9; ALTER TABLE n RENAME TO m")
     assert ledger.retention("e").erase_after_days == 5
     assert active(ledger)["e"].label == "f"
-    for table, number in [("d", 70)]:
+    for table, number in (("d", 70), ("m", 9)):
         assert sql.execute(f"INSERT INTO {table} DEFAULT VALUES RETURNING *").fetchall() == [(number,)]
 
 
@@ -205,3 +207,12 @@ def test_people_see_both_names(database, ledger, renamed, stele_policy, tmp_path
     for text in (printed("table", "list", database.name), page("")):
         assert "people" in text
     assert "CREATE TABLE people" in printed("schema", "show", database.name)
+
+
+def test_errors_of_a_validation_and_of_a_commit_have_the_labels(sql, renamed):
+    sql.execute("INSERT INTO people VALUES (2)")
+    assert outcome(sql, "ALTER TABLE people ALTER email SET NOT NULL")[:3] == ("23502", "people", "email")
+    sql.execute("CREATE TABLE c (p int REFERENCES people DEFERRABLE INITIALLY DEFERRED)")
+    sql.execute("INSERT INTO c VALUES (1); ALTER TABLE c RENAME TO child; ALTER TABLE child RENAME p TO q")
+    sql.execute("ALTER TABLE child RENAME CONSTRAINT c_p_fkey TO of_people")
+    assert outcome(sql, "INSERT INTO child VALUES (9)") == ("23503", "child", "q", "of_people")

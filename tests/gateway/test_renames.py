@@ -1,7 +1,13 @@
 """Renames, with PostgreSQL as the judge."""
 
+# ruff: noqa: S608
+
+import random
+from contextlib import nullcontext
+
 import psycopg
 import pytest
+from psycopg.pq import TransactionStatus
 
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
@@ -39,6 +45,10 @@ SCRIPTS = {
         SELECT email, m FROM a WHERE m = 2 AND n > 0
         SELECT * FROM a JOIN b ON parent = "No"
         ALTER TABLE a ADD CHECK (n < 100)
+        ALTER TABLE a RENAME TO people; INSERT INTO people (email) VALUES ('v'), ('u')
+        ALTER TABLE people ADD UNIQUE (m)
+        CREATE UNIQUE INDEX ON people (m)
+        ALTER TABLE people RENAME TO a
         ALTER TABLE a ALTER n SET NOT NULL
         ALTER TABLE a ALTER "No" DROP NOT NULL
         CREATE INDEX ON a (email, n)
@@ -68,7 +78,9 @@ SCRIPTS = {
         SELECT n FROM a WHERE id = 1
         ALTER TABLE b RENAME TO child
         INSERT INTO child (up) VALUES (99)
+        DELETE FROM a
         DROP TABLE a
+        TRUNCATE a CASCADE
         DROP TABLE c, old
         CREATE TABLE old (id int)
     """,
@@ -138,3 +150,51 @@ def test_renames_give_the_answers_of_postgres(database, postgres, script, rows):
             "SELECT tablename FROM pg_tables WHERE schemaname = 'public'"
         ).fetchall():
             assert outcome(ours, f"TABLE {table}") == outcome(judge, f"TABLE {table}")
+
+
+def random_statement(chance):
+    table, other = chance.sample("tuvw", 2)
+    column, second = chance.sample("pqrs", 2)
+    index, renamed = chance.sample(["i", "j", f"{table}_pkey", f"{table}_{column}_key", f"{table}_p_seq"], 2)
+    number = chance.randrange(1, 4)
+    return chance.choice(
+        [
+            f"CREATE TABLE {table} (p serial PRIMARY KEY, q int UNIQUE, r int CHECK (r < 3))",
+            f"CREATE TABLE {table} (p int PRIMARY KEY, q int REFERENCES {other} ON DELETE CASCADE, r int)",
+            *[f"ALTER TABLE {table} RENAME TO {other}"] * 2,
+            *[f"ALTER TABLE {table} RENAME {column} TO {second}"] * 3,
+            f"ALTER TABLE {index} RENAME TO {renamed}",
+            f"ALTER TABLE {table} ADD {column} int DEFAULT {number}",
+            f"CREATE INDEX {index} ON {table} ({column})",
+            f"DROP INDEX {index}",
+            f"INSERT INTO {table} VALUES ({number}, {chance.choice([number, 'NULL'])}) RETURNING *",
+            f"DELETE FROM {table} WHERE {column} = {number} RETURNING *",
+            f"SELECT * FROM {table} WHERE {column} = {number}",
+            f"DROP TABLE {table} CASCADE",
+        ]
+    )
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *[pytest.param(each, marks=pytest.mark.extended) for each in range(1, 8)]]
+)
+def test_random_renames_give_the_answers_of_postgres(database, postgres, seed):  # noqa: F811
+    chance, done = random.Random(seed), []
+    with (
+        psycopg.connect(database.dsn, autocommit=True) as ours,
+        psycopg.connect(postgres.dsn, autocommit=True) as judge,
+    ):
+        for _ in range(5):
+            statements = [random_statement(chance) for _ in range(30)]
+            if chance.random() < 0.5:
+                statements = ["BEGIN", *statements, chance.choice(["COMMIT", "ROLLBACK"])]
+            for each in (*statements, *lines(CATALOGUE)):
+                is_guarded = judge.info.transaction_status and each not in ("COMMIT", "ROLLBACK")
+                found = []
+                for connection in (ours, judge):
+                    with connection.transaction() if is_guarded else nullcontext() as savepoint:
+                        found.append(outcome(connection, each))
+                        if connection.info.transaction_status == TransactionStatus.INERROR:
+                            raise psycopg.Rollback(savepoint)
+                assert found[0] == found[1], "\n".join([*done, each])
+                done += [each] * isinstance(found[0], str)

@@ -15,6 +15,7 @@ from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.service.index_builds import IndexBuild
 from node.service.key_actions import KeyActions
+from node.service.labelled_errors import labelled
 from node.service.schema.committing import Committing
 from node.service.schema.counters import Counters
 from node.service.schema.declaring import Declaring, with_fitting_defaults
@@ -100,11 +101,13 @@ class SchemaChanges:
             case DropTable():
                 await defining.drop_table(step)
             case CreateIndex():
-                await defining.create_index(step)
+                with labelled(transaction.view, defining.is_postgres):
+                    await defining.create_index(step)
             case DropIndex():
                 await defining.drop_index(step)
             case Redeclare():
-                await defining.redeclare(step)
+                with labelled(transaction.view, defining.is_postgres):
+                    await defining.redeclare(step)
             case AlterTable():
                 await _alter(defining, step)
             case UndropTable():
@@ -189,7 +192,9 @@ class SchemaChanges:
         steps = change.steps if isinstance(change, SchemaSteps) else (change,)
         match steps:
             case [CreateIndex() as step]:
-                return await self._create_index(sender, read, step, waits=isinstance(change, SchemaSteps))
+                is_postgres = isinstance(change, SchemaSteps)
+                with labelled(read, is_postgres):
+                    return await self._create_index(sender, read, step, waits=is_postgres)
             case [UndropTable(table_id)]:
                 dropped = None if is_table_id(table_id) else read.table(table_id)
                 table_id = table_id if dropped is None else dropped.id
