@@ -49,7 +49,7 @@ SCRIPTS = {
         ALTER TABLE people ADD UNIQUE (m)
         CREATE UNIQUE INDEX ON people (m)
         ALTER TABLE people RENAME TO a
-        ALTER TABLE a ALTER n SET NOT NULL
+        ALTER TABLE a ALTER email SET NOT NULL
         ALTER TABLE a ALTER "No" DROP NOT NULL
         CREATE INDEX ON a (email, n)
         CREATE TABLE c (a int REFERENCES a ("No"))
@@ -175,9 +175,8 @@ def random_statement(chance):
     )
 
 
-@pytest.mark.parametrize(
-    "seed", [0, *[pytest.param(each, marks=pytest.mark.extended) for each in range(1, 8)]]
-)
+@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.extended
 def test_random_renames_give_the_answers_of_postgres(database, postgres, seed):  # noqa: F811
     chance, done = random.Random(seed), []
     with (

@@ -14,8 +14,8 @@ from stele.query.postgres.stored_renames import stored_rename
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.table_draft import TableDraft
 from stele.query.syntax.schema import CreateTable, Table
-from stele.rules.declaration import Check, Field, Reference
-from stele.rules.sql import NO_SQL, ForeignKey
+from stele.rules.declaration import Check, Declaration, Field, Reference
+from stele.rules.sql import NO_SQL, ForeignKey, constraint_names
 
 _Constraint = TypeVar("_Constraint", Check, Reference, ForeignKey)
 
@@ -71,10 +71,8 @@ def rename_constraint(tables: Tables, table: Table, old: Identifier, new: Identi
 
 
 def _constraint_names(table: Table) -> set[str]:
-    declared = table.declaration
-    others = (*declared.checks, *declared.references) if declared else ()
     indexes = {each.label for each in relations_in([table]) if each.is_constraint}
-    return indexes | {each.name for each in (*others, *table.sql.foreign_keys)}
+    return indexes | constraint_names(table.declaration or Declaration(), table.sql)
 
 
 def _check_constraint_free(table: Table, name: Identifier) -> None:

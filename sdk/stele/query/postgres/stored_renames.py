@@ -29,7 +29,7 @@ def stored_rename(tables: Tables, table: Table, labels: Sql) -> list[Step] | Non
         return None
     if entry.write_once_seq is not None and entry.label != table.label:
         return None  # The rules then refuse the label.
-    name = table.name if entry.label in tables else entry.label
+    name = table.name if entry.label in (table.label, *tables) else entry.label
     declared, sql = labelled_definition(entry, [each.name for each in table.indexes], name)
     declared, sql = with_targets(pruned(declared), replace(sql, dropped=()), {table.name: name})
     old = [CreateIndex(table.name, each.name, each.fields, each.unique) for each in table.indexes]

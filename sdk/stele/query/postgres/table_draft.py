@@ -39,7 +39,7 @@ from stele.rules.keys import key_fields
 from stele.rules.labels import columns_by_label, free_name
 from stele.rules.redeclaration import dropped_columns, pruned
 from stele.rules.references import AnyKey, References, keys_of, references_of
-from stele.rules.sql import NO_SQL, ForeignKey
+from stele.rules.sql import NO_SQL, ForeignKey, constraint_names
 from stele.rules.table import TableEntry
 
 _SAME_VALUES = (INTEGERS, ("text", "varchar"), ("timestamp", "timestamptz"), ("bpchar",))
@@ -224,9 +224,12 @@ class TableDraft:
         if name is not None and name.text in taken:
             message = f'constraint "{name.text}" for relation "{self.label}" already exists'
             raise Invalid("42710", message, name.at)
-        return (
-            self._free_name(map(self.sql.column_label, columns), suffix, taken) if name is None else name.text
-        )
+        if name is not None:
+            return name.text
+        for other in self._tables.values():  # A renamed table keeps the names of its constraints.
+            if other.name != self.table.name:
+                taken |= constraint_names(other.declaration or Declaration(), other.sql)
+        return self._free_name(map(self.sql.column_label, columns), suffix, taken)
 
     def add_check(self, name: Identifier | None, node: syntax.Node, warn: Callable[[str], None]) -> None:
         condition = condition_of(node, self.label, self.columns)
