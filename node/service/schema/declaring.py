@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from weakref import WeakSet
 
-from msgspec import structs
+from msgspec import UNSET, structs
 
 from node import limits
 from node.ledger.pending import Validated, WrittenView
@@ -177,7 +177,12 @@ class Declaring:
             )
             detail = f"{unchanged}, because {what} does not fit: {cause.fact}"
             raise Problem(
-                "constraint-violation", detail, field=cause.field, rule=cause.rule, table=table
+                "constraint-violation",
+                detail,
+                field=cause.field,
+                rule=cause.rule,
+                table=table,
+                constraint=cause.foreign_key or UNSET,
             ) from invalid
         except Duplicate as duplicate:
             validation.subject, named = None, " and ".join(map(repr, duplicate.keys))

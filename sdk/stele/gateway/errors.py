@@ -52,6 +52,8 @@ def refusal_of(error: Refusal | SteleError | CatalogueError, offset: int = 0) ->
         names = {"s": "public", "t": problem.table, "c": problem.field, "n": problem.constraint}
         names["D"] = problem.duplicate
         fields |= {code: text for code, text in names.items() if text}
+    if isinstance(error, ConstraintViolation) and error.rule == "references":
+        fields.pop("c", None)  # A foreign key may have several columns, so PostgreSQL names none.
     if sqlstate == OUTCOME_UNKNOWN:
         tx = error.tx if isinstance(error, OutcomeUnknown) else None
         fields["H"] = (

@@ -59,10 +59,12 @@ class ConstraintViolated(RuleBroken):
     The message quotes no value: replicas store it, and it would outlive an erasure.
     """
 
-    def __init__(self, field: str, rule: str, fact: str) -> None:
+    def __init__(self, field: str, rule: str, fact: str, foreign_key: str = "") -> None:
         super().__init__("constraint-violation", fact)
         self.field = field
         self.rule = rule
+        self.foreign_key = foreign_key
+        """The name of the foreign key whose target is missing, unless `within` has made this error."""
 
     def within(self, table: str, key: str | None) -> ConstraintViolated:
         """A copy of the violation whose message names the table and the document's key."""

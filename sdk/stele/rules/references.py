@@ -60,7 +60,7 @@ class Referring(NamedTuple):
             if not exists(table, key):
                 field = _field_text(self.entry, reference)
                 fact = f"field {field} references no document of table {table!r}: write that document first"
-                raise ConstraintViolated(field, RULE, fact)
+                raise ConstraintViolated(field, RULE, fact, reference.name)
 
     def check_written(self, exists: Callable[[str, str], bool]) -> None:
         """Raise ConstraintViolated unless all referenced documents exist.

@@ -123,10 +123,10 @@ def test_a_cascade_needs_the_right_to_write_and_shows_nothing_unreadable(node, l
         own.query("DELETE FROM p WHERE id = 2")
         error = refusal(lambda: own.query("DELETE FROM p WHERE id = 1"))
         assert error.slug == "forbidden"
-        with own.begin() as tx:
-            tx.query("DELETE FROM p WHERE id = 3")
-            ledger.put("secret", "1", {"id": 1, "p": 3})
-            conflict = refusal(tx.commit)
+        tx = own.begin()
+        tx.query("DELETE FROM p WHERE id = 3")
+        ledger.put("secret", "1", {"id": 1, "p": 3})
+        conflict = refusal(tx.commit)
         assert conflict.slug == "condition-failed"
         truncated = sql(node, ledger, "TRUNCATE p CASCADE", clerk(node, ledger))
         assert truncated.status == 403
@@ -189,7 +189,8 @@ def test_undrop_validates_the_keys(ledger):
 
 def test_the_last_release_verifies_a_journal_with_cascades(node, ledger, tmp_path, monkeypatch):
     ledger.query("DELETE FROM p")
-    (tmp_path / "policy").write_text(f"log {ledger.verifier_key()}\nquorum none\n")
+    key = node.send(node.admin, "GET", f"/v1/ledgers/{ledger.name}").json["verifier_key"]
+    (tmp_path / "policy").write_text(f"log {key}\nquorum none\n")
     monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
     monkeypatch.setenv("STELE_TOKEN", node.admin)
     program = "import sys; from stele.cli.main import run; assert not run(sys.argv[1:])"
