@@ -1,17 +1,20 @@
 """A transaction of several blocks in streams, imports, moves and the verifiers of the last release."""
 
 import shutil
+from contextlib import aclosing
 from itertools import islice
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from node.qldb.strand import Strands
-from stele.client import SteleError
+from stele.client import Client, SteleError
 from stele.common.errors import InputError
 from stele.journal import Until, import_export
 from stele.rules.declaration import Declaration, Field
 from stele.rules.sql import Sql, SqlColumn
+from stele.sink.batches import Batches
 from storage.commands import (
     CreateIndex,
     CreateSqlTable,
@@ -75,6 +78,18 @@ def test_a_stream_says_that_a_transaction_continues(pair):
     assert (written.continues, ended.continues, ended.seq, ended.revisions) == (True, False, last, [])
     assert next(iter(pair.old.changes("orders", after=written.position))) == ended
     assert pair.old.transaction(written.tx).seq == last
+
+
+async def test_a_sink_gets_a_run_in_one_batch(pair):
+    _, last = migrate(pair)
+    progress = SimpleNamespace(position=None, begun=None, tables=())
+    async with (
+        Client(pair.nodes[0].url) as client,
+        aclosing(Batches(client.ledger(pair.name), progress, 1, last)) as batches,
+    ):
+        while (batch := await batches.take(0))[-1].seq < last:
+            assert not batch[-1].continues
+    assert len(batch) == BLOCKS
 
 
 def test_a_run_moves_with_its_ledger(pair):

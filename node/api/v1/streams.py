@@ -303,7 +303,8 @@ async def stream_changes(call: Call, query: StreamQuery, streams: ChangeStreams)
     """Stream changes as server-sent events, one for each block.
 
     With `tables`, blocks without a change in these tables are omitted, except for an occasional one as a
-    position to resume from. A final event `problem` says why the stream ends.
+    position to resume from. An event with `continues` is followed by another one of its transaction. A final
+    event `problem` says why the stream ends.
     """
     connection = cast(Connection, call.request.protocol)
     with streams.admitted(connection, call.principal.name):

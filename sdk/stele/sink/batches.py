@@ -14,7 +14,7 @@ from stele.sink.destination import Progress
 
 
 class Batches:
-    """Reads a ledger's change stream in the background, and groups whole blocks into batches.
+    """Reads a ledger's change stream in the background, and groups whole transactions into batches.
 
     It starts after the sink's position, and stops at a last block if one is given. Reading pauses while a
     batch is full.
@@ -29,13 +29,17 @@ class Batches:
 
     async def _read(self, ledger: Ledger, progress: Progress, last_seq: int | None) -> None:
         begun_seq = seq_of(progress.begun)
+        transaction: list[RawChange] = []
         try:
             async with aclosing(ledger.changes_as(RawChange, from_seq=0, after=progress.position)) as changes:
                 async for unclassified in changes:
-                    # `take` may replace the list during this wait.
                     change = await self._classified(ledger, unclassified)
-                    self._changes.append(selected(change, progress.tables))
+                    transaction.append(selected(change, progress.tables))
                     self._room_bytes -= change.size_bytes()  # Any part keeps the whole event in memory.
+                    if change.continues:
+                        continue
+                    self._changes += transaction
+                    transaction = []
                     if change.seq < begun_seq:
                         continue
                     if last_seq is not None and change.seq >= last_seq:
