@@ -7,7 +7,9 @@ from decimal import Decimal
 
 import pytest
 
+from storage.check.fsck import check
 from tests.commands import stele
+from tests.node.served import ServedNode
 from tests.sink.lake import differences, rows, sink
 
 pytestmark = pytest.mark.system
@@ -69,7 +71,7 @@ def test_the_console_shows_filters_sorts_and_downloads_them(node, books):
 @pytest.mark.usefixtures("added")
 def test_an_empty_cell_of_a_loaded_file_is_null(books, sql, tmp_path):
     (file := tmp_path / "rows.csv").write_text("note,amount,fee\nloaded,,\n")
-    done = stele("document", "load", books.name, "postings", file, "--key", "note")
+    done = stele("bulk", books.name, "postings", file, "--key", "note")
     assert done.code == 0, done.err
     assert books.get("postings", "loaded").data == {"note": "loaded", "fee": None}
 
@@ -81,3 +83,19 @@ def test_the_printed_schema_has_not_null_and_names_the_comments_that_it_lacks(bo
     done = stele("schema", "show", books.name)
     assert "n integer NOT NULL DEFAULT 1" in done.out
     assert "comments of postings" in done.out + done.err
+
+
+@pytest.mark.usefixtures("added")
+def test_an_import_has_the_values_in_its_rows_and_indexes(books, sql, tmp_path):
+    sql("CREATE UNIQUE INDEX ON postings (fee)")
+    books.put("postings", "a", {"amount": 2})
+    assert stele("export", books.name, "-o", file := tmp_path / "books.ndjson").code == 0
+    (folder := tmp_path / "target").mkdir()
+    with ServedNode(folder) as target:
+        done = stele("import", file, "--endpoints", target.url)
+        assert done.code == 0, done.err
+        body = {"statement": "SELECT amount FROM postings WHERE fee = 1.5", "dialect": "postgres"}
+        path = f"/v1/ledgers/{books.name}"
+        assert target.ask("POST", f"{path}/query", body).json["rows"] == [["2.00"]]
+        assert target.ask("PUT", f"{path}/tables/postings/documents/d", {}).slug == "unique-violation"
+    assert not check(target.config.data_dir).findings
