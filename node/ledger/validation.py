@@ -255,7 +255,7 @@ def _reads_only(names: Set[str], before: Declaration | None, unproven: Declarati
     """Whether the `unproven` rules depend only on the fields with these folded names."""
     if before is None or unproven.closed or unproven.primary_key != before.primary_key:
         return False
-    changed = {folded(each.name) for each in unproven.fields if each not in before.fields}
+    changed = _changed(before, unproven)
     return changed.union(*map(_names, unproven.checks), *map(_names, unproven.references)) <= names
 
 
@@ -263,7 +263,7 @@ def _unproven(before: Declaration | None, wanted: Declaration) -> Declaration:
     """The part of `wanted` that a document may break although it obeys `before`."""
     if before is None or wanted.primary_key != before.primary_key:
         return wanted
-    changed = {folded(each.name) for each in wanted.fields if each not in before.fields}
+    changed = _changed(before, wanted)
     is_stricter = wanted.closed and not (before.closed and {*before.fields} <= {*wanted.fields})
     needed = {*map(folded, wanted.primary_key)}
     if is_stricter or needed & changed:
@@ -277,6 +277,14 @@ def _unproven(before: Declaration | None, wanted: Declaration) -> Declaration:
     needed = needed.union(changed, *map(_names, checks), *map(_names, references))
     fields = tuple([each for each in wanted.fields if folded(each.name) in needed])
     return replace(wanted, fields=fields, closed=False, checks=tuple(checks), references=tuple(references))
+
+
+def _changed(before: Declaration, wanted: Declaration) -> set[str]:
+    """The top-level fields whose type or NOT NULL a document may break although it obeys `before`."""
+    proven = {
+        replace(each, default="", not_null=flag) for each in before.fields for flag in (False, each.not_null)
+    }
+    return {folded(each.name) for each in wanted.fields if replace(each, default="") not in proven}
 
 
 def _names(rule: Check | Reference) -> set[str]:
