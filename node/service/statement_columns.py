@@ -8,7 +8,6 @@ from msgspec.json import encode
 
 from node.query.pages import ByKey, Page, Scan
 from stele.rules.declaration import Field
-from stele.rules.initial_values import with_not_nulls
 from storage.view import TableInfo
 
 _DATA_TYPES = {
@@ -34,7 +33,7 @@ def columns_page(ledger: str, tables: Iterable[TableInfo], wanted: ByKey | Scan)
             return Page(rows, rows[-1][0])
         if table.state != "active" or table.declaration is None:
             continue
-        for position, field in enumerate(with_not_nulls(table.declaration, table.entry.sql).fields, 1):
+        for position, field in enumerate(table.declaration.fields, 1):
             key = f"{table.name} {position:05}"
             if key > wanted.after and (isinstance(wanted, Scan) or wanted.key == key):
                 rows.append((key, encode(_column(ledger, table.name, position, field))))

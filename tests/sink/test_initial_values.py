@@ -89,7 +89,8 @@ def test_the_printed_schema_has_not_null_and_names_the_comments_that_it_lacks(bo
 def test_an_import_has_the_values_in_its_rows_and_indexes(books, sql, tmp_path):
     sql("CREATE UNIQUE INDEX ON postings (fee)")
     books.put("postings", "a", {"amount": 2})
-    assert stele("export", books.name, "-o", file := tmp_path / "books.ndjson").code == 0
+    file = tmp_path / "books.ndjson"
+    assert stele("export", books.name, "-o", file).code == 0
     (folder := tmp_path / "target").mkdir()
     with ServedNode(folder) as target:
         done = stele("import", file, "--endpoints", target.url)
