@@ -15,7 +15,7 @@ from operator import attrgetter
 
 from consensus.replica import Replica
 from node.ledger.committer import Overloaded
-from node.ledger.read_set import TransactionTooLarge
+from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.transaction import Key, Transaction
 from node.ledger.turns import Turns
 from storage.commands import Transact
@@ -100,7 +100,14 @@ class Sessions:
         return tx in self._open
 
     def begin(
-        self, tx: bytes, principal: str, view: View, *, queues: bool = False, key: Key | None = None
+        self,
+        tx: bytes,
+        principal: str,
+        view: View,
+        reads: ReadSet,
+        *,
+        queues: bool = False,
+        key: Key | None = None,
     ) -> Transaction:
         """Open the transaction `tx` over `view`. Raises TooManySessions."""
         self._expire()
@@ -110,7 +117,7 @@ class Sessions:
             self._evict_idle(own, f"{len(own)} transactions of {principal!r} are open; commit some first")
         elif len(self._open) >= SESSIONS_MAX:
             self._evict_idle(list(self._open.values()), f"{len(self._open)} transactions are open")
-        session = Session(tx, view.ledger, principal, Transaction(view, queues=queues, key=key))
+        session = Session(tx, view.ledger, principal, Transaction(view, queues=queues, key=key, reads=reads))
         self._open[tx] = session
         self._used(session)
         return session.transaction

@@ -22,10 +22,12 @@ from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, S
 from node.ledger.pending import Definition, Pending, PendingView, Writes, Written
 from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.savepoints import OF_DEFINITION, OF_STATEMENT, Savepoints, Totals
+from node.ledger.transaction_size import excess_work, work_of_row
 from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
 from node.stamps import Stamps
 from stele.format.block import statements_information
 from stele.format.index_keys import end_of
+from stele.format.limits import TRANSACTION_ROWS_ASSURED
 from stele.query.values.key_ranges import KeyRange
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
@@ -41,7 +43,7 @@ from storage.key_survey import KeySurvey
 from storage.ledger_state import CATALOGUE_TABLE, TableState
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX, SCAN_SIZE_BYTES_MAX, STEPS_MAX
 from storage.scans import Sifted
-from storage.view import Content, Page, Revision, View
+from storage.view import Content, Revision, View
 
 _key_of = attrgetter("key")
 _NO_DEFINITIONS = Pending()
@@ -103,7 +105,9 @@ class Transaction:
     TransactionTooLarge, after which the transaction must not be committed.
     """
 
-    def __init__(self, view: View, *, queues: bool = False, key: Key | None = None) -> None:
+    def __init__(
+        self, view: View, *, queues: bool = False, key: Key | None = None, reads: ReadSet | None = None
+    ) -> None:
         """With `queues`, the transaction waits in line for contended documents (turns.py).
 
         Its snapshot may then advance, as long as all that it has read is unchanged.
@@ -114,6 +118,8 @@ class Transaction:
         """In a replay, the block that the idempotency key has already committed."""
         self.replayed_numbers: dict[tuple[str, str], list[int]] = {}
         """In a retry of a committed transaction: its serial numbers still to reissue, by (table, column)."""
+        self.writes_last = False
+        """Whether all writes share one block after the definitions, which then must not change columns."""
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None
@@ -130,19 +136,19 @@ class Transaction:
         self.snapshot = self._view = view
         self._pending = _NO_DEFINITIONS
         self._provisional = 0
-        self._reads = ReadSet()
+        self._reads = reads or ReadSet()
         self.savepoints = Savepoints()
         self._writes = BufferedWrites(self.savepoints)
         self._table_ids: dict[str, str] = {}
-        """Table ids by name, for the tables that the transaction writes; "" for a table that it creates."""
+        """Table ids by name, for the tables that the transaction writes."""
         self._declarations: dict[str, Declaration | None] = {}
+        self._work_of_row: dict[str, int] = {}
         self._write_once: set[str] = set()
         self._replaced: tuple[str, str, bytes] | None = None
         """(table, key, document) of a write to a write-once table that this transaction overwrote.
 
         The commit includes both writes, and so is refused.
         """
-        self._created: set[str] = set()
         self._statements: list[tuple[str, bytes]] = []
         self._size_bytes = 0
         """The memory that is kept for the transaction, apart from its reads and writes."""
@@ -204,12 +210,14 @@ class Transaction:
         """Add a definition, which gives `table` its entry. It ends the current step of writes."""
         pending = self._pending
         steps = pending.steps
-        if any(self._writes.of_step(self._writes.step)):
+        if not self.writes_last and any(self._writes.of_step(self._writes.step)):
             steps += (Writes(self._writes.end_step(), len(self._statements)),)
         if len(steps) >= STEPS_MAX:
             raise TransactionTooLarge(f"a transaction may have {STEPS_MAX} steps: split it")
         self.grow(len(encode_command(command)))
         if not table.active:
+            for key in [*self._writes.payloads(table.name)] if self.writes_last else ():
+                self._writes.discard(table.name, key)
             self._writes.forget(table.name)
         indexes = {
             (name, index): validation
@@ -296,8 +304,7 @@ class Transaction:
         If it `remembers`, all keys on the page are added to the read set, including missing ones. A page ends
         before `size_bytes_max` is exceeded, but has at least one document if the rows scanned have one.
         """
-        is_new = table in self._created
-        page = Page([], None) if is_new else self._view.scan(table, prefix, after, limit, size_bytes_max)
+        page = self._view.scan(table, prefix, after, limit, size_bytes_max)
         written = self._writes.payloads(table)
         documents = [
             Document(each.key, each.payload, each) for each in page.revisions if each.key not in written
@@ -308,7 +315,7 @@ class Transaction:
         count, end = _fitting(documents, limit, size_bytes_max), page.after
         if count < len(documents):
             end = documents[count - 1].key
-        if remembers and not is_new:
+        if remembers:
             self.remember_keys(table, prefix, after, end)
         return DocumentPage(documents[:count], end)
 
@@ -316,7 +323,7 @@ class Transaction:
         self, table: str, prefix: str, after: str, limit: int, size_bytes_max: int, *, remembers: bool = True
     ) -> tuple[list[Content], str | None]:
         """Read a page of (key, payload) pairs, and the key to continue after. Arguments as in `scan`."""
-        if table in self._created or table in self._writes:
+        if table in self._writes:
             page = self.scan(table, prefix, after, limit, size_bytes_max, remembers=remembers)
             return [(each.key, each.payload) for each in page.documents], page.after
         found, end = self._view.contents(table, prefix, after, limit, size_bytes_max)
@@ -450,7 +457,7 @@ class Transaction:
         """Whether the key is that of an erased document in a referenced table, and so not free for INSERT."""
         if table not in self._view.references.keeping_keys or key in self._writes.payloads(table):
             return False
-        found = None if table in self._created else self._view.get(table, key)
+        found = self._view.get(table, key)
         if found is None or found.op != "put" or found.erased_by is None:
             return False
         self._reads.add_key(table, key)  # An erasure after the snapshot is a conflict, as for any read.
@@ -486,9 +493,11 @@ class Transaction:
         except TransactionTooLarge as error:
             if is_first:
                 raise
+            excess = self._excess_work()
             self.roll_back_to(OF_STATEMENT)
             raise TransactionFull(
-                f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents, and have "
+                excess
+                or f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents, and have "
                 f"{limits.TRANSACTION_SIZE_BYTES_MAX} bytes of documents and statements"
             ) from error
         finally:
@@ -535,17 +544,13 @@ class Transaction:
         """Add the list of tables and indexes to the read set."""
         self._reads.add_range(CATALOGUE_TABLE, b"", b"")
 
-    def create_table(self, table: str) -> None:
-        """Allow access to a table that the caller creates right before the commit."""
-        self._created.add(table)
-
     def write(self, table: str, key: str, document: bytes | None) -> None:
         """Write a document as canonical JSON, or delete it with None.
 
         Deleting a missing document does nothing.
         """
         if table not in self._table_ids or table not in self._declarations:
-            self._table_ids[table] = "" if table in self._created else self._open_table(table)
+            self._table_ids[table] = self._open_table(table)
         before = self._writes.payloads(table).get(key)
         self._writes.discard(table, key)
         if document is None and self.get(table, key) is None:
@@ -563,6 +568,14 @@ class Transaction:
                 f"a transaction may write {OPERATIONS_PER_TRANSACTION_MAX} documents, so it has ended: "
                 "split it"
             )
+        if self._writes.operations > TRANSACTION_ROWS_ASSURED and (excess := self._excess_work()):
+            raise TransactionTooLarge(excess)
+
+    def _excess_work(self) -> str | None:
+        """Why there are too many index entries. The commit also counts those of earlier steps."""
+        step = self._writes.step
+        work = sum(len(each.steps.get(step, ())) * self._work_of_row[each.table] for each in self._writes)
+        return excess_work(self._writes.operations, work, has_steps=bool(self._pending.steps))
 
     def last_writes(self) -> Iterator[tuple[str, str, bytes | None]]:
         """The table, key and document of each write since the last definition."""
@@ -615,7 +628,9 @@ class Transaction:
             idempotency_key=None if self.key is None else self.key.text,
             request_digest=b"" if self.key is None else self.key.digest,
             ledger_id=self._view.ledger_id,
-            table_ids=tuple(filter(None, self._table_ids.values())),
+            table_ids=tuple(
+                [each for name, each in self._table_ids.items() if name not in self._pending.tables]
+            ),
             information=information,
             signed=tuple(signatures) if any(signatures) else (),
         )
@@ -665,8 +680,6 @@ class Transaction:
 
     def _read(self, table: str, key: str) -> Revision | None:
         """Read a key from the snapshot, and add it to the read set. None if absent, deleted or erased."""
-        if table in self._created:
-            return None
         found = self._view.get(table, key)
         self._reads.add_key(table, key)
         return found if found is not None and found.op == "put" and found.erased_by is None else None
@@ -691,6 +704,7 @@ class Transaction:
         if found.state == "dropped":
             raise TableDropped(table)
         self._declarations[table] = found.declaration
+        self._work_of_row[table] = work_of_row(each.provable for each in found.entry.indexes)
         if found.entry.write_once_seq is not None:
             self._write_once.add(table)
         return found.id

@@ -23,7 +23,7 @@ QLDB_REVISIONS_AT_ONCE_MAX = 16
 several megabytes.
 """
 
-_INDEX_STATES = {"building": "BUILDING", "failed": "FAILED"}
+_INDEX_STATES = {"pending": "BUILDING", "building": "BUILDING", "failed": "FAILED"}
 
 _MayReadPast = DocumentRead | HoldIndex | WeighRanges | PastDeclaration
 
@@ -31,6 +31,7 @@ _MayReadPast = DocumentRead | HoldIndex | WeighRanges | PastDeclaration
 @dataclass(kw_only=True)
 class DriverReads(StatementReads):
     strands: Strands
+    tx: bytes
     _strand: Strand | None = field(default=None, init=False)
     _outlines: dict[int, str] = field(default_factory=dict, init=False)
     """By `seq`, the QLDB blocks of the current page's revisions, as Ion text without documents."""
@@ -75,7 +76,7 @@ class DriverReads(StatementReads):
         for table in former_tables_of(self.view):
             if self._may_read(table.name):
                 self.names.add(table.name)
-                table_id = self.strands.id_of(self.view, table.created_seq)
+                table_id = self.strands.id_of(self.view, table.created_seq, table.name)
                 yield table_id, {"tableId": table_id, "name": table.name, "indexes": [], "status": "INACTIVE"}
         for table in tables_of(self.view):
             if self._may_read(table.name):
@@ -84,7 +85,7 @@ class DriverReads(StatementReads):
                 yield (
                     table.name,
                     {
-                        "tableId": self.strands.table_id(self.view, table.name),
+                        "tableId": self.strands.table_id(self.view, table.name, self.tx),
                         "name": table.name,
                         "indexes": [self._index(each) for each in indexes],
                         "status": "ACTIVE" if table.state == "active" else "INACTIVE",
@@ -93,7 +94,7 @@ class DriverReads(StatementReads):
 
     def _index(self, index: IndexInfo) -> dict[str, IonValue]:
         shown: dict[str, IonValue] = {
-            "indexId": self.strands.id_of(self.view, index.created_seq),
+            "indexId": self.strands.id_of(self.view, index.created_seq, tx=self.tx),
             "expr": "".join(f"[{each}]" for each in index.fields),
             "status": _INDEX_STATES.get(index.state, "ONLINE"),
             **provable_members(index),

@@ -16,28 +16,32 @@ from node.access.roles import require
 from node.api.edge.answers import Response
 from node.api.edge.route import Call, Routes
 from node.ledger.committer import CommitUnknown
+from node.ledger.pending import Writes
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Transaction
+from node.ledger.transaction_size import new_read_set
 from node.qldb import commands
 from node.qldb.conversions import Conversions
 from node.qldb.errors import OCC_MESSAGE, QldbError, error_of
 from node.qldb.front import Front, Patience
 from node.qldb.lost_commits import LostCommits
 from node.qldb.properties import LedgerProperties, key_of
-from node.qldb.sessions import DriverSessions, Open, Redaction, Session, ledger_of
-from node.qldb.statements import DriverStatements, check_definition
+from node.qldb.sessions import DriverSessions, Open, Session, ledger_of
+from node.qldb.statements import DriverStatements
+from node.qldb.strand import table_step_id
 from node.query.qldb_blocks import HashStatement, Statement
-from node.service.writer import Writer, check_permissions, refusal
+from node.service.key_actions import KeyActions
+from node.service.writer import Definition, Writer, check_permissions, refusal
 from stele.format.names import OWN_LEDGERS, table_name
 from stele.qldb.errors import InvalidId, InvalidIon
-from stele.qldb.ids import id_bytes, id_text
-from stele.query.syntax.schema import CreateTable
+from stele.qldb.ids import id_bytes
 from stele.query.syntax.tokens import without_literals
-from storage.commands import Erase, Transact
+from storage.commands import CreateTable, Erase, Transact, UndropTable
 from storage.errors import LedgerUnknown
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.outcomes import Committed, Outcome, Refused
+from storage.versions.command_versions import STEPS_VERSION
 
 QLDB_REQUEST_SIZE_BYTES_MAX = 8 << 20
 """The largest request body. Parameters are documents in base64."""
@@ -165,7 +169,11 @@ class SessionCommands:
             self._close(session)
         await self.reads.strong()
         tx, _ = self.writer.new_stamp()
-        self.transactions.begin(tx, session.principal, self.writer.store.view(session.ledger), queues=True)
+        view = self.writer.store.view(session.ledger)
+        transaction = self.transactions.begin(
+            tx, session.principal, view, new_read_set(self.writer.store), queues=True
+        )
+        transaction.writes_last = True  # In QLDB, one block has all revisions of a transaction.
         return {"TransactionId": self.sessions.begin(session, tx).text}
 
     def _current(self, session: Session, transaction_id: str) -> Open:
@@ -243,7 +251,10 @@ class SessionCommands:
         session.begun_commit = asked.transaction_id
         try:
             async with self.transactions.using(found.id, session.ledger, session.principal) as transaction:
-                fingerprint, writes = found.fingerprint(), not transaction.only_reads
+                fingerprint, writes = (
+                    found.fingerprint(),
+                    not transaction.only_reads and not transaction.only_defines,
+                )
                 if writes:
                     self.lost_commits.check(session, fingerprint)
                 await self._write(call, transaction, found)
@@ -261,17 +272,19 @@ class SessionCommands:
     async def _write(self, call: Call, transaction: Transaction, found: Open) -> None:
         (ledger,) = call.names
         check_permissions(call.principal, transaction)
-        for _, change in found.definitions:
-            check_definition(call.principal, ledger, change)
         stamps, by, sender = self.writer.stamps, call.principal.name, self.front.sender(call)
+        # Until all nodes can commit steps, definitions get commands of their own, too.
+        has_steps = bool(transaction.pending.steps) and self.writer.store.required_version >= STEPS_VERSION
+        earlier = self._earlier(transaction, found, by, with_steps=not has_steps)
+        await KeyActions(self.writer, call.principal, transaction).before_commit()
         draft = transaction.draft(by, stamps)
         command = await self.writer.prepare(draft, (found.id, stamps.now_us()), context=b"")
-        is_block = bool(found.definitions) or not transaction.only_reads
+        is_block = bool(earlier) or not transaction.only_reads
         if is_block:
             information = await self.statements.information(sender, transaction, found, command)
             command = msgspec.structs.replace(command, information=information)
-        if transaction.only_reads or found.definitions:
-            # In QLDB, read-only transactions can conflict, too. Schema changes cannot be undone later, so
+        if transaction.only_reads or earlier:
+            # In QLDB, read-only transactions can conflict, too. The earlier commands cannot be undone, so
             # check first.
             conflict = self.writer.store.machine.read_conflict(command)
             if conflict is not None:
@@ -280,29 +293,66 @@ class SessionCommands:
         if not is_block:
             return
         _check_redactions(found, command)
-        has_several = len(found.definitions) + len(command.operations) > 1
-        for tx, change in found.definitions:
-            if isinstance(change, CreateTable) and change.tags:
-                key = key_of(transaction.view.ledger_id, id_text(tx))
-                await self.properties.change(key, by, tags=change.tags)
-            await self.front.check_again(call)
-            check_definition(call.principal, ledger, change)
-            made = self.statements.command(transaction.view, by, tx, change)
-            if isinstance(made, Erase):
-                submitted: Awaitable[Outcome] = self.writer.committer.submit(made)
-            else:
-                submitted = self.writer.define(made, call.principal, sender.import_id())
-            outcome = await self._outcome(ledger, tx, by, submitted)
-            # An earlier attempt may have committed the erasure without the other changes.
-            if not (has_several and isinstance(outcome, Refused) and outcome.reason == "already-erased"):
-                _check(outcome)
-        if found.definitions:  # They have just changed the catalogue.
-            conditions = tuple([each for each in command.conditions if each.table != CATALOGUE_TABLE])
-            command = msgspec.structs.replace(command, conditions=conditions)
+        for table_id, tags in found.tags.items():
+            await self.properties.change(key_of(transaction.view.ledger_id, table_id), by, tags=tags)
+        await self._commit_earlier(
+            call, earlier, has_others=len(earlier) + len(command.operations) > 1 or has_steps
+        )
+        if earlier:  # They have just changed the catalogue, but no entry that a step relies on.
+            kept = [
+                each
+                for each in command.conditions
+                if each.table != CATALOGUE_TABLE or (has_steps and each.key)
+            ]
+            command = msgspec.structs.replace(command, conditions=tuple(kept))
         await self.front.check_again(call)
         check_permissions(call.principal, transaction)
-        submitted = self.writer.submit_prepared(command, turn=transaction)
+        submitted = (
+            self.statements.schema.commit_draft(sender, transaction, command)
+            if has_steps
+            else self.writer.submit_prepared(command, turn=transaction)
+        )
         _check(await self._outcome(ledger, found.id, by, submitted))
+
+    def _earlier(
+        self, transaction: Transaction, found: Open, by: str, *, with_steps: bool
+    ) -> list[Definition | Erase]:
+        """The commands that are committed one by one before a transaction."""
+        writer, view = self.writer, transaction.view
+        made: list[Definition | Erase] = []
+        for table_id in found.restored:
+            origin = writer.origin(*writer.new_stamp(), by, view.ledger_id)
+            made.append(UndropTable(view.ledger, table_name(table_id), table_id, *origin))
+        for table, key, version in found.redactions:
+            erased = table, key, (version,), "redacted by a client of QLDB", *writer.new_stamp(), by
+            made.append(Erase(view.ledger, *erased, ledger_id=view.ledger_id, ignores_deletions=True))
+        for step in transaction.pending.steps if with_steps else ():
+            if not isinstance(step, Writes):
+                tx, at_us = writer.new_stamp()
+                tx = table_step_id(found.id, step.table) if isinstance(step, CreateTable) else tx
+                made.append(msgspec.structs.replace(step, tx=tx, at=at_us))
+        return made
+
+    async def _commit_earlier(
+        self, call: Call, earlier: list[Definition | Erase], *, has_others: bool
+    ) -> None:
+        def check_permitted(each: Definition | Erase) -> None:
+            table = table_name(each.table)
+            require(call.principal, "erase" if isinstance(each, Erase) else "define", each.ledger, table)
+
+        for each in earlier:
+            check_permitted(each)
+        for each in earlier:
+            await self.front.check_again(call)
+            check_permitted(each)
+            if isinstance(each, Erase):
+                submitted: Awaitable[Outcome] = self.writer.committer.submit(each)
+            else:
+                submitted = self.writer.define(each, call.principal, self.front.sender(call).import_id())
+            outcome = await self._outcome(each.ledger, each.tx, each.by, submitted)
+            # An earlier attempt may have committed the erasure without the other changes.
+            if not (has_others and isinstance(outcome, Refused) and outcome.reason == "already-erased"):
+                _check(outcome)
 
     async def _outcome(
         self, ledger: str, tx: bytes, by: str, submitted: Awaitable[Outcome]
@@ -350,8 +400,8 @@ def _check_rows(call: Call, found: Open) -> None:
 def _check_redactions(found: Open, command: Transact) -> None:
     """Raise QldbError if the transaction's writes would conflict with its own erasures, which come first."""
     searched = {each.table for each in command.conditions if each.key is None}
-    for _, change in found.definitions if command.operations else ():
-        if isinstance(change, Redaction) and (table := table_name(change.table)) in searched:
+    for each in found.redactions if command.operations else ():
+        if (table := table_name(each.table)) in searched:
             raise QldbError(
                 "BadRequestException",
                 f"a transaction that searches {table} and writes cannot also redact there. Nothing was "

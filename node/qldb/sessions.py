@@ -10,6 +10,7 @@ import asyncio
 import base64
 import secrets
 from collections import Counter, deque
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -20,7 +21,6 @@ from node.query.qldb_blocks import Statement
 from stele.qldb import commit_digest
 from stele.qldb.ids import id_text
 from stele.qldb.tree import dot
-from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable, UndropTable
 
 QLDB_SESSIONS_MAX = 3_000
 """The most QLDB sessions per ledger. Drivers keep a pool of sessions, mostly without a transaction."""
@@ -44,9 +44,6 @@ class Redaction(NamedTuple):
     table: str
     key: str
     version: int
-
-
-Definition = CreateTable | DropTable | UndropTable | CreateIndex | DropIndex | Redaction
 
 
 class Fingerprint(NamedTuple):
@@ -73,8 +70,12 @@ class Open:
     hashes: dict[tuple[str, str], bytes] = field(default_factory=dict)
     """By table and key: the Ion hash of the document's content, empty if it is deleted."""
 
-    definitions: list[tuple[bytes, Definition]] = field(default_factory=list)
-    """The schema changes and erasures to execute at commit, as (own transaction id, change)."""
+    redactions: list[Redaction] = field(default_factory=list)
+    restored: list[str] = field(default_factory=list)
+    """The ids of the tables to undrop. Like redactions, they get commands of their own before the commit."""
+
+    tags: dict[str, Mapping[str, str]] = field(default_factory=dict)
+    """The tags of the tables that the transaction creates, by QLDB's id."""
 
     unread: dict[str, list[bytes]] = field(default_factory=dict)
     """Unfetched rows, by the token of the next page."""
@@ -92,8 +93,9 @@ class Open:
 
     def clear(self) -> None:
         """Free the buffers of a transaction that has ended or expired."""
-        for kept in (self.statements, self.writers, self.hashes, self.definitions, self.unread):
+        for kept in (self.statements, self.writers, self.hashes, self.redactions, self.restored, self.unread):
             kept.clear()
+        self.tags.clear()
         self.tables_shown.clear()
         self.unread_size_bytes = 0
 
@@ -115,11 +117,6 @@ class Open:
     def text(self) -> str:
         """The transaction's id in QLDB's text format."""
         return id_text(self.id)
-
-    @property
-    def created(self) -> dict[str, str]:
-        """The QLDB ids of the tables that this transaction creates, by table name."""
-        return {each.table: id_text(tx) for tx, each in self.definitions if isinstance(each, CreateTable)}
 
     def keep(self, rows: list[bytes]) -> str:
         """Buffer the unsent rows of a result; return the page token with which the driver fetches them.

@@ -19,6 +19,7 @@ from array import array
 from bisect import bisect_left, bisect_right
 from collections import OrderedDict
 from dataclasses import dataclass, field
+from hashlib import sha256
 from time import perf_counter
 
 import msgspec
@@ -33,7 +34,7 @@ from stele.format.times import parse_time
 from stele.qldb import tree
 from stele.qldb.block_origin import imported_block_hash, is_native
 from stele.qldb.export.block import microseconds
-from stele.qldb.ids import id_bytes, id_text, is_id
+from stele.qldb.ids import STEP_SIZE_BYTES, id_bytes, id_text, is_id, step_id
 from stele.qldb.ion import IonValue, read_text
 from stele.qldb.original import ERASED_AT_ORIGIN
 from storage.errors import LedgerUnknown, TableUnknown
@@ -42,8 +43,6 @@ from storage.ledger_state import CATALOGUE_TABLE
 from storage.outcomes import Committed
 from storage.store import Store
 from storage.view import View
-
-_SEQ_SIZE_BYTES = 6
 
 QLDB_STRANDS_KEPT = 64
 """Ledgers whose QLDB journal tree is cached."""
@@ -239,13 +238,12 @@ class Strand:
         """Read a block's data for GetBlock. `number` is its QLDB sequence number minus `first`."""
         seq = self.seq(number)
         stored = self._journal.block(seq)
-        header = parse_header(stored.header)
-        outline = self.outline(seq)
+        commit, outline = stored.commit(), self.outline(seq)
         contents = [] if outline is None else [row.payload for _, row in self._journal.revisions(stored)]
         return Block(
             self.address(number),
-            id_text(bytes.fromhex(header.tx)),
-            header.at_us,
+            id_text(step_id(commit.tx, seq) if self._journal.continues(seq, commit) else commit.tx),
+            commit.at,
             self.block_hash(number),
             self.previous_hash(number),
             self._journal.leaf_hash(seq),
@@ -284,37 +282,53 @@ class Strands:
         """Convert QLDB's id of a table to the id in the catalogue."""
         if not is_id(qldb_id):
             return None
-        journal, given = self.store.journal(ledger), id_bytes(qldb_id)
-        created = self.store.transaction(ledger, given)
-        seq = created.seq if isinstance(created, Committed) else int.from_bytes(given[-_SEQ_SIZE_BYTES:])
-        if seq >= journal.size or _id_of_block(journal, seq) != given:
-            return None
-        leaves = map(decode_leaf, journal.block(seq).leaves)
-        found = (make_table_id(each.key, seq) for each in leaves if each.table.startswith(CATALOGUE_TABLE))
-        return next(found, None)
+        view, given = self.store.view(ledger), id_bytes(qldb_id)
+        if isinstance(created := self.store.transaction(ledger, given), Committed):
+            leaves = map(decode_leaf, self.store.journal(ledger).block(created.seq).leaves)
+            names = (each.key for each in leaves if each.table.startswith(CATALOGUE_TABLE))
+            return next((make_table_id(name, created.seq) for name in names), None)
+        page = view.revisions(CATALOGUE_TABLE, 0)
+        while True:
+            for each in page.revisions:
+                is_alike = each.tx[:-STEP_SIZE_BYTES] == given[:-STEP_SIZE_BYTES]
+                if is_alike and self.id_of(view, each.seq, each.key) == qldb_id:
+                    return make_table_id(each.key, each.seq)
+            if page.after is None:
+                return None
+            page = view.revisions(CATALOGUE_TABLE, 0, page.after)
 
-    def table_id(self, view: View, table: str) -> str:
-        """QLDB's id of a table. Raises TableUnknown."""
+    def table_id(self, view: View, table: str, tx: bytes = b"") -> str:
+        """QLDB's id of a table. `tx` as in `id_of`. Raises TableUnknown."""
         found = view.table(table)
         if found is None:
             raise TableUnknown(table)
-        return self.id_of(view, found.created_seq)
+        return self.id_of(view, found.created_seq, table, tx)
 
-    def id_of(self, view: View, created_seq: int) -> str:
-        """QLDB's id of the table or index that a block created."""
-        return id_text(_id_of_block(self.store.journal(view.ledger), created_seq))
+    def id_of(self, view: View, created_seq: int, table: str = "", tx: bytes = b"") -> str:
+        """QLDB's id of the `table` that a block created; without `table`, of the index.
 
-    def index_of(self, view: View, table: str, given: str) -> str | None:
+        `tx` is the open transaction of a driver, whose definitions `view` shows.
+        """
+        is_of_driver = bool(tx) and created_seq > view.seq
+        if not is_of_driver:
+            journal = self.store.journal(view.ledger)
+            commit = journal.block(created_seq).commit()
+            if not journal.continues(created_seq, commit):
+                return id_text(commit.tx)
+            tx, last = commit.tx, self.store.transaction(view.ledger, commit.tx)
+            is_of_driver = isinstance(last, Committed) and b'"qldb":' in journal.information(last.seq)
+        return id_text(table_step_id(tx, table) if table and is_of_driver else step_id(tx, created_seq))
+
+    def index_of(self, view: View, table: str, given: str, tx: bytes) -> str | None:
         """Resolve `given`, an index name or a QLDB index id, to the index name; None if unknown."""
         indexes = view.indexes(table)
         if any(each.name == given for each in indexes):
             return given
-        return next((each.name for each in indexes if self.id_of(view, each.created_seq) == given), None)
+        return next(
+            (each.name for each in indexes if self.id_of(view, each.created_seq, tx=tx) == given), None
+        )
 
 
-def _id_of_block(journal: Journal, seq: int) -> bytes:
-    """The transaction's id. In a transaction of several blocks, the earlier ones put their number into it."""
-    commit = journal.block(seq).commit()
-    if not journal.continues(seq, commit):
-        return commit.tx
-    return commit.tx[:-_SEQ_SIZE_BYTES] + seq.to_bytes(_SEQ_SIZE_BYTES)
+def table_step_id(tx: bytes, table: str) -> bytes:
+    """The id of a table that a driver creates. The driver gets it before the table has a block."""
+    return tx[:-STEP_SIZE_BYTES] + sha256(tx + table.encode()).digest()[:STEP_SIZE_BYTES]

@@ -23,7 +23,7 @@ from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, SkipNumbe
 from node.query.postgres import PostgresMetadata, check_repeatable_postgres, prepare_postgres, with_sqlstate
 from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, entry_of
 from stele.format.errors import CanonicalError, InvalidName
-from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX
+from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, TRANSACTION_ROWS_ASSURED
 from stele.format.names import check_document_key
 from stele.query.errors import EvaluationFailed, KeyExists, LiteralInvalid, QueryError, QueryInvalid
 from stele.query.execute.run import Row, Run, RunContext
@@ -470,7 +470,7 @@ def _changed(
     declarations = {each.name: each.declaration for each in ask.tables}
     for table, given_key, value, returned, dropped in changes:
         if len(writes) == ask.writes_max:
-            limit = f"LIMIT {ask.writes_max}"
+            limit = f"LIMIT {TRANSACTION_ROWS_ASSURED}"
             how = (
                 f"an UPDATE or DELETE with {limit} and a WHERE that excludes documents already done"
                 if ask.postgres is None

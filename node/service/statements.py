@@ -18,6 +18,7 @@ from node.access.roles import Principal, require
 from node.ledger.committer import Submit
 from node.ledger.dropped_columns import without_stale_values
 from node.ledger.transaction import Transaction
+from node.ledger.transaction_size import new_read_set
 from node.problems import Problem, idempotency_key_refused
 from node.query.execution import codec_named
 from node.query.messages import Answer, StatementRequest, Write
@@ -399,7 +400,8 @@ class Statements:
                 if before is not None:
                     return await self._repeated(sender, ledger, before, ask)
                 # Under a lock, the holder of a turn could not commit.
-                transaction = Transaction(self.views.store.view(ledger), queues=not runs.tables_to_lock)
+                view, read_set = self.views.store.view(ledger), new_read_set(self.views.store)
+                transaction = Transaction(view, queues=not runs.tables_to_lock, reads=read_set)
                 stack.callback(self.writer.sessions.end_turns, transaction)
                 sender.shows(transaction.view.ledger_id, transaction.read_seq)
                 with runs.running(transaction):

@@ -24,12 +24,14 @@ from node.ledger.ledger_acts import LedgerActs
 from node.ledger.reads import Reads
 from node.ledger.sessions import Sessions
 from node.ledger.transaction import Key, Transaction
+from node.ledger.transaction_size import new_read_set
 from node.ledger.turns import TURN_WAIT_S_MAX
 from node.ledger.validation import InvalidDocument, Validation
 from node.problems import Problem
 from node.service.authors import principal_in
 from node.service.referencing import check_targets, concealed, resolved
 from node.stamps import Stamps
+from stele.format.limits import TRANSACTION_ROWS_ASSURED
 from stele.format.names import table_name
 from stele.rules.declaration import Declaration
 from stele.rules.references import keys_of, references_of
@@ -441,6 +443,8 @@ class Writer:
             waiter = transaction.waiter
             if waiter is None or not turns or not waiter.may_wait(wait_s_max):
                 break
+            if transaction.reads.entries > TRANSACTION_ROWS_ASSURED:
+                break  # Each read would copy and compare the whole read set.
             before = transaction.reads.copy()
             found = await read()
             earlier = before.conditions()
@@ -500,7 +504,7 @@ class Writer:
             # Transactions are serializable, so the committed run has read the state before its block.
             view, queues = self.store.view(ledger, first.seq - 1), False
             key = key._replace(committed_seq=first.seq)
-        return self.sessions.begin(tx, principal, view, queues=queues, key=key)
+        return self.sessions.begin(tx, principal, view, new_read_set(self.store), queues=queues, key=key)
 
     def _first_outcome(self, ledger: str, principal: str, key: Key) -> Committed | Refused | None:
         """The outcome of an earlier use of an idempotency key, for this principal; None if unused."""

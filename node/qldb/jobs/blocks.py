@@ -22,7 +22,7 @@ def whole_block(strands: Strands, ledger: str, strand: Strand, number: int) -> W
     @cache
     def id_of(table: str) -> str:
         is_own = table == CATALOGUE or journal.is_system(table)
-        return "" if is_own else strands.id_of(view, table_number(table))
+        return "" if is_own else strands.id_of(view, table_number(table), table_name(table))
 
     if block.outline is not None:
         tables = [(table_name(each.table), id_of(each.table)) for each in leaves]

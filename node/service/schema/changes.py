@@ -22,13 +22,10 @@ from node.service.schema.declaring import Declaring, with_fitting_defaults
 from node.service.schema.steps import Defining, check_name, send_alone
 from node.service.sender import Sender
 from node.service.writer import (
-    Definition,
-    Origin,
     Signatures,
     Stamp,
     Writer,
     committed,
-    creation,
     index_creation,
     same_index,
 )
@@ -73,6 +70,8 @@ class SchemaChanges:
         transaction: Transaction,
         change: SchemaChange | SchemaSteps,
         run: RunStatement | None = None,
+        *,
+        awaits_builds: bool = True,
     ) -> list[str]:
         """Add all steps of a statement to a transaction, or none. Returns the statement's warnings."""
         if transaction.key is not None:
@@ -80,7 +79,7 @@ class SchemaChanges:
                 "invalid-header", "a transaction with an idempotency key cannot create, alter or drop"
             )
         is_postgres = isinstance(change, SchemaSteps)
-        defining = Defining(self.writer, self._declaring, sender, transaction, is_postgres)
+        defining = Defining(self.writer, self._declaring, sender, transaction, is_postgres, awaits_builds)
         if isinstance(change, SchemaSteps):
             defining.warnings += change.warnings
             if change.ignored is not None:
@@ -136,6 +135,13 @@ class SchemaChanges:
         """Commit a transaction that has definitions. See `Committing.commit`."""
         committing = Committing(self.writer, self._declaring, sender, transaction)
         return await committing.commit(stamp, signed, context, locked)
+
+    async def commit_draft(
+        self, sender: Sender, transaction: Transaction, draft: commands.Transact
+    ) -> Outcome:
+        """As `commit`, for a command that the caller has prepared. It does not wait for new indexes."""
+        _, outcome = await Committing(self.writer, self._declaring, sender, transaction).commit_draft(draft)
+        return outcome
 
     async def commit_open(
         self, sender: Sender, tx: bytes, transaction: Transaction, signed: Signatures, context: bytes = b""
@@ -250,31 +256,6 @@ def show_block(writer: Writer, sender: Sender, read: View, block: Committed) -> 
     if view is not None:
         sender.shows(view.ledger_id, read.seq)
     return view
-
-
-def changed_table(change: SchemaChange) -> str:
-    return table_name(change.table_id) if isinstance(change, UndropTable) else change.table
-
-
-def command_of(ledger: str, change: SchemaChange, origin: Origin) -> Definition:
-    """The command for a schema change. Raises Problem for ALTER TABLE."""
-    match change:
-        case AlterTable():
-            raise Problem("query-invalid", "ALTER TABLE cannot be part of a transaction: send it alone")
-        case CreateTable(table=table, sql=sql) if sql is not None:
-            return commands.CreateSqlTable(ledger, table, *origin, change.declaration, change.write_once, sql)
-        case CreateTable(table=table):
-            return creation(ledger, table, origin, change.declaration, write_once=change.write_once)
-        case DropTable(table=table):
-            return commands.DropTable(ledger, table, *origin)
-        case CreateIndex(table=table):
-            return index_creation(ledger, table, change, origin)
-        case DropIndex(table=table, index=index):
-            return commands.DropIndex(ledger, table, index, *origin)
-        case UndropTable(table_id):
-            return commands.UndropTable(ledger, changed_table(change), table_id, *origin)
-        case _:
-            assert_never(change)
 
 
 def row_of(name: str, value: str) -> bytes:

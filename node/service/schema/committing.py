@@ -57,7 +57,7 @@ class Committing:
         draft = await writer.prepare(replace(draft, table_ids=()), stamp, context=context)
         validations = [each.validation for each in transaction.pending.validated]
         try:
-            command, outcome = await self._validate_and_submit(draft, locked)
+            command, outcome = await self.commit_draft(draft, locked)
         except Problem:
             if draft.tx not in writer.sessions:  # An open transaction may go on with its validations.
                 self.declaring.keep(validations)
@@ -69,7 +69,8 @@ class Committing:
             await self._await_indexes(until_s)
         return command, outcome
 
-    async def _validate_and_submit(self, draft: Transact, locked: Submit | None) -> tuple[Command, Outcome]:
+    async def commit_draft(self, draft: Transact, locked: Submit | None = None) -> tuple[Command, Outcome]:
+        """Finish the validations, and commit the steps with the transaction's prepared command."""
         sender, transaction, deadline_s = self.sender, self.transaction, check_deadline_s()
         if conflict := self._conflict(draft):
             return draft, conflict
@@ -106,7 +107,7 @@ class Committing:
         ]
         steps += self._counters()
         only = steps[0]
-        is_single = len(steps) == 1 and not (draft.operations or transaction.tables_read)
+        is_single = len(steps) == 1 and not (draft.operations or draft.information or transaction.tables_read)
         if is_single and isinstance(only, DeclareTable):
             return replace(only, tx=draft.tx, at=draft.at, checked_seq=checked_seq if tables else None)
         # Only a run refuses other writes until a new unique index is built.

@@ -65,6 +65,8 @@ class Defining:
     sender: Sender
     transaction: Transaction
     is_postgres: bool = False
+    awaits_builds: bool = True
+    """Whether the sender expects a new index to be ready. The build of a provable one can still fail."""
     warnings: list[str] = field(default_factory=list)
     checks: Checks = field(default_factory=Checks)
 
@@ -130,7 +132,7 @@ class Defining:
     async def create_index(self, change: CreateIndex) -> None:
         self._begin(change.table)
         check_name(check_index, change.name, change.fields)
-        if change.provable:
+        if change.provable and self.awaits_builds:
             raise send_alone("CREATE PROVABLE INDEX")
         known = same_index(self.transaction.view, change.table, change)
         if known is not None and known.state == "failed":

@@ -19,6 +19,9 @@ _matches = re.compile(rf"[0-9A-Za-z]{{{ID_LENGTH}}}").fullmatch
 _HALF_LENGTH = ID_LENGTH // 2
 _HALF_SIZE_BYTES = ID_SIZE_BYTES // 2
 
+STEP_SIZE_BYTES = 6
+"""The ids of the blocks of one transaction differ in their last bytes."""
+
 
 def id_text(data: bytes) -> str:
     """The text of an id of 16 bytes."""
@@ -33,6 +36,11 @@ def id_bytes(text: str) -> bytes:
         return _number(text[:_HALF_LENGTH]) + _number(text[_HALF_LENGTH:])
     except (KeyError, OverflowError):
         raise InvalidId(f"{text!r} is not an id of 16 bytes in base 62") from None
+
+
+def step_id(tx: bytes, seq: int) -> bytes:
+    """The id of a block that is not the last of its transaction. In QLDB, no two blocks have one id."""
+    return tx[:-STEP_SIZE_BYTES] + seq.to_bytes(STEP_SIZE_BYTES)
 
 
 def following_id(taken: bytes) -> bytes:

@@ -121,9 +121,10 @@ def test_only_conditions_on_a_key_need_no_read(ledger, send, route):
 
 @pytest.mark.system
 @pytest.mark.parametrize(("more", "status"), [(0, 200), (1, 403)])
-def test_key_lookups_cannot_be_merged_into_a_range(send, more, status):
+def test_key_lookups_cannot_be_merged_into_a_range(send, more, status, monkeypatch):
+    monkeypatch.setattr("storage.limits.READ_SET_ENTRIES_MAX", 10)
     session = f"sessions/{send('POST', 'sessions').json['session']}"
-    for number in range(1_000 + more):
+    for number in range(10 + more):
         assert send("DELETE", f"{session}/tables/acct/documents/k{number}").status == 404
     assert send("PUT", f"{session}/tables/open/documents/k", {}).status == 204
     assert send("POST", f"{session}/commit").status == status

@@ -9,7 +9,9 @@ from node.api.v1.batches import BATCH_OPERATIONS_MAX
 from node.ledger import savepoints
 from node.ledger.committer import GROUP_SIZE_BYTES_MAX, CommandTooLarge
 from node.ledger.converting import Converting
+from node.ledger.transaction import Transaction, TransactionFull
 from node.ledger.transaction_size import BLOCK_SIZE_BYTES, REVISION_SIZE_BYTES, block_size_bytes, new_read_set
+from node.stamps import Stamps
 from stele.format.block import leaf_bytes
 from stele.format.index_keys import equal
 from stele.format.limits import NAME_LENGTH_MAX, TRANSACTION_ROWS_ASSURED, TRANSACTION_ROWS_MAX
@@ -141,3 +143,14 @@ def test_the_context_of_a_large_block_is_erased_with_its_last_document(driver, m
         stamps = driver.random_bytes(16), driver.tick(), "tester"
         committed(driver.one(Erase(LEDGER, "cars", each.key, None, "asked", *stamps)))
     assert driver.store.view(LEDGER).get(CONTEXTS_TABLE, write.tx.hex()).erased_by is not None
+
+
+def test_a_statement_with_too_many_index_entries_leaves_its_transaction_usable(driver):
+    driver.apply(*[driver.create_index("cars", f"i{n}", f"f{n}") for n in range(14)])
+    transaction = Transaction(driver.store.view(LEDGER))
+    for n in range(2_000):
+        transaction.write("cars", str(n), b"{}")
+    transaction.set_savepoint(0)
+    with pytest.raises(TransactionFull, match="at most 2000 rows"), transaction.unless_full():
+        transaction.write("cars", "one more", b"{}")
+    assert len(Converting(driver.store).converted(transaction.draft("tester", Stamps())).operations) == 2_000

@@ -5,9 +5,10 @@
 import pytest
 from botocore.exceptions import ClientError
 
+from node.qldb import session_api
 from stele.client import BlockingClient
 from stele.qldb.export.block import check_block
-from stele.qldb.ion import read_text
+from stele.qldb.ion import read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from tests.node.qldb.driver import Driver
 from tests.node.qldb.journals import Ledger
@@ -81,3 +82,64 @@ def test_drivers_cannot_insert_an_erased_key_of_a_referenced_table(node):
         client.ledger(ledger.name).erase("Lot", "1", "all", reason="asked for")
     with pytest.raises(ClientError, match="erased"):
         ledger.run("INSERT INTO Lot VALUE {'id': 1}")
+
+
+def names(ledger):
+    return ledger.run("SELECT VALUE name FROM information_schema.user_tables WHERE status = 'ACTIVE'")
+
+
+def test_definitions_are_refused_together_with_the_writes(node):
+    ledger = Ledger(node)
+    ledger.run("CREATE TABLE Old")
+    transaction = Driver(node.url, ledger.name).begin()
+    for statement in (
+        "DROP TABLE Old",
+        "CREATE TABLE T (n INT CHECK (n > 0))",
+        "INSERT INTO T VALUE {'n': 0}",
+    ):
+        transaction.execute(statement)
+    with pytest.raises(ClientError, match="BadRequestException"):
+        transaction.commit()
+    assert names(ledger) == ["Old"]
+
+
+@pytest.mark.parametrize("is_upgraded", [True, False])
+def test_a_transaction_sees_its_definitions_and_their_ids_stay(node, is_upgraded, monkeypatch):
+    if not is_upgraded:
+        monkeypatch.setattr(session_api, "STEPS_VERSION", session_api.STEPS_VERSION + 1)
+    ledger, ids = Ledger(node), {}
+    ledger.run("CREATE TABLE Old")
+    transaction = Driver(node.url, ledger.name).begin()
+    for name in "AB":
+        ids[name] = transaction.execute(f"CREATE TABLE {name} (n INT)")[0]["tableId"]
+        transaction.execute(f"INSERT INTO {name} VALUE {{'n': 1}}")
+    for statement in ("INSERT INTO Old VALUE {}", "DROP TABLE Old", "CREATE INDEX ON A (n)"):
+        transaction.execute(statement)
+    transaction.execute("CREATE PROVABLE INDEX ON B (n)")
+    listed = "SELECT name, tableId FROM information_schema.user_tables WHERE status = 'ACTIVE'"
+    assert {each["name"]: each["tableId"] for each in transaction.execute(listed)} == ids
+    transaction.commit()
+    assert {each["name"]: each["tableId"] for each in ledger.run(listed)} == ids
+    for table_id in ids.values():
+        (found,) = ledger.run(f"SELECT data.n AS n, blockAddress FROM history('{table_id}')")
+        block = ledger.qldb.get_block(
+            Name=ledger.name, BlockAddress={"IonText": write_text(found["blockAddress"])}
+        )
+        assert (found["n"], len(check_block(read_text(block["Block"]["IonText"])).revisions)) == (1, 2)
+    with BlockingClient(node.url) as client:
+        assert [each.provable for each in client.ledger(ledger.name).indexes("B")] == [True]
+
+
+def test_a_table_is_restored_after_the_commit_of_its_drop(node):
+    ledger = Ledger(node)
+    undrop = 'UNDROP TABLE "{}"'.format(ledger.run("CREATE TABLE T")[0]["tableId"])
+    transaction = Driver(node.url, ledger.name).begin()
+    transaction.execute("DROP TABLE T")
+    with pytest.raises(ClientError, match="commit it"):
+        transaction.execute(undrop)
+    transaction.commit()
+    transaction = Driver(node.url, ledger.name).begin()
+    for statement in (undrop, "CREATE TABLE U"):
+        transaction.execute(statement)
+    transaction.commit()
+    assert names(ledger) == ["T", "U"]

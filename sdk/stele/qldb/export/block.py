@@ -21,7 +21,7 @@ from amazon.ion.simple_types import IonPyDict, IonPyNull
 
 from stele.qldb.export.json_blocks import with_lost_types
 from stele.qldb.export.redactions import NONE, Redactions, redacted_by
-from stele.qldb.ids import following_id, id_text, is_id
+from stele.qldb.ids import following_id, id_text, is_id, step_id
 from stele.qldb.ion import IonValue
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.native import ERASED, NATIVE, TABLES, NativeBlock, decode_leaf
@@ -184,6 +184,7 @@ def _check_native(block: Block, members: dict[str, Any], redactions: Redactions)
     native = NativeBlock.of(members[NATIVE])
     header, tables = native.check(members["entriesHash"])
     tx = bytes.fromhex(header.tx)
+    tx = tx if id_text(tx) == block.transaction else step_id(tx, header.seq)
     if (id_text(tx), header.at_us // 1000 * 1000) != (block.transaction, block.timestamp_us):
         raise Mismatch(f"transactionId or blockTimestamp is not that of {NATIVE}.header")
     for index, each in enumerate(native.documents):
