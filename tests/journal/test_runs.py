@@ -1,8 +1,9 @@
 """A transaction of several blocks in streams, imports, moves and the verifiers of the last release."""
 
 import shutil
-from contextlib import aclosing
+from contextlib import aclosing, closing
 from itertools import islice
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -12,9 +13,11 @@ from node.qldb.strand import Strands
 from stele.client import Client, SteleError
 from stele.common.errors import InputError
 from stele.journal import Until, import_export
+from stele.report.findings import examine
 from stele.rules.declaration import Declaration, Field
 from stele.rules.sql import Sql, SqlColumn
 from stele.sink.batches import Batches
+from stele.verify import VerifierKey
 from storage.commands import (
     CreateIndex,
     CreateSqlTable,
@@ -24,8 +27,11 @@ from storage.commands import (
     Steps,
     Transact,
 )
+from tests.cli.test_reports import ALWAYS
+from tests.commands import stele, steled
 from tests.journal import test_early_end, test_moving
 from tests.journal.test_early_end import cluster
+from tests.node.served import ServedNode
 from tests.releases import PREVIOUS, python, tree_of
 from tests.required import lacking
 from tests.typescript.package import run
@@ -108,6 +114,24 @@ def test_an_import_does_not_end_within_a_run(pair, exported, tmp_path):
                 import_export(target, export, Until(seq))
         import_export(target, export, Until(last))
         assert target.ledger(pair.name).get("notes", "b").seq == last
+
+
+def test_a_report_counts_a_run_once(pair, exported):
+    migrate(pair)
+    lines = Path(exported(pair.old).path).read_bytes().splitlines()
+    found = examine(pair.name, lines, VerifierKey.parse(pair.old.verifier_key()), ALWAYS)
+    assert (found.verdict, found.transactions) == ("verified", 2)  # The other one has created the table t.
+
+
+@pytest.mark.extended
+def test_a_backup_with_a_run_passes_the_checks_of_a_restore(tmp_path):
+    place, policy = tmp_path / "backups", tmp_path / "policy"
+    with ServedNode(tmp_path) as node, closing(test_moving.Pair((node, node))) as alone:
+        migrate(alone)
+        alone.old.get("notes", "b")  # Its proof seals the run.
+        assert stele("policy", "make", alone.name, "-o", policy, "--endpoints", node.url).code == 0
+        assert stele("backup", "create", place, "--endpoints", node.url).code == 0
+    steled("check-backup", place, "--policy", policy)
 
 
 def test_the_tables_of_a_run_have_distinct_ids_for_qldb(pair):
