@@ -9,7 +9,7 @@ from random import Random
 import psycopg
 import pytest
 
-from tests.gateway.test_renames import lines, outcome
+from tests.gateway.test_renames import outcome
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
@@ -108,6 +108,10 @@ SELECT constraint_name, update_rule, delete_rule FROM information_schema.referen
 """
 
 
+def lines(*scripts):
+    return [each.strip() for script in scripts for each in script.strip().replace("; ", "\n").splitlines()]
+
+
 @contextmanager
 def judged(database, postgres):
     """Yield a function that runs statements in both databases. At the end, compare the keys and all rows."""
@@ -197,6 +201,7 @@ def test_either_a_delete_or_a_concurrent_child_fails(database, action, index):
             second.commit()
 
 
+@pytest.mark.extended
 def test_concurrent_deletes_and_inserts_leave_no_orphan(database):
     def work(seed):
         random = Random(seed)
@@ -233,6 +238,7 @@ def test_what_is_not_built_is_refused_when_it_would_act(database):
         assert outcome(connection, "DELETE FROM p WHERE id = 1") == "DELETE 1"
 
 
+@pytest.mark.extended
 def test_too_large_a_cascade_is_refused_until_the_children_are_deleted(database):
     with psycopg.connect(database.dsn, autocommit=True) as connection:
         for each in lines(

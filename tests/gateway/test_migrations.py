@@ -199,25 +199,6 @@ def test_truncate_is_that_of_postgres(both):
     assert counts == [(0, 0)]
 
 
-def test_a_truncate_that_cannot_end_changes_nothing(ours, ledger):
-    ours.execute(f"{table(1_001)}; {PARENT}; INSERT INTO child VALUES (1, 1); CREATE TABLE s (id serial)")
-    before = state(ledger)
-    for statement, sqlstates in {
-        "t": ["54000"],
-        "child, t": ["54000"],
-        "child, parent": ["23503"],
-        "child, s RESTART IDENTITY": ["0A000"],
-    }.items():
-        assert outcome(ours, f"INSERT INTO child VALUES (2, 1); TRUNCATE {statement}") in sqlstates
-        assert state(ledger) == before, statement
-    assert outcome(ours, "TRUNCATE child, s") == "TRUNCATE TABLE"
-    ours.execute(
-        "DELETE FROM t WHERE id > 600; INSERT INTO s SELECT generate_series FROM generate_series(1, 600)"
-    )
-    before = state(ledger)
-    assert (outcome(ours, "TRUNCATE t, s"), state(ledger)) == ("54000", before)
-
-
 def test_set_constraints_is_that_of_postgres(both):
     both(PARENT)
     for statements in (

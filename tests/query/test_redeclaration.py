@@ -15,8 +15,9 @@ from stele.query.syntax.declarations import (
 )
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import Index, Table
-from stele.rules.declaration import Field
-from stele.rules.differences import removal_warnings
+from stele.rules.declaration import Field, Reference
+from stele.rules.differences import comparable, removal_warnings
+from stele.rules.field_notes import Actions
 from stele.rules.redeclaration import merged
 from stele.rules.table import TableEntry
 from tests.query.generated_tables import generated_table
@@ -26,7 +27,9 @@ def created(text, is_postgres=True):
     table, *indexes = definition(text, [])[0].steps if is_postgres else [parse(text).tree.change]
     ready = tuple(Index(each.name, each.fields, each.unique) for each in indexes)
     since_seq = 1 if table.write_once else None
-    entry = TableEntry(table.table, "active", declaration=table.declaration, write_once_seq=since_seq)
+    entry = TableEntry(
+        table.table, "active", declaration=table.declaration, write_once_seq=since_seq, sql=table.sql
+    )
     return Table(entry, ready)
 
 
@@ -37,7 +40,8 @@ def test_repeated_definitions_change_nothing_and_never_warn(is_postgres, count):
     for seed in range(count):
         made = generated_table(Random(seed), "t", is_postgres=is_postgres)
         table = created(made.statement, is_postgres)
-        stored, texts = table.declaration, definitions_of(table.declaration)
+        stored = comparable(table.entry)
+        texts = definitions_of(stored)
         assert merged(parse_declaration(texts, closed=stored.closed), stored) == stored, made
         wider = merged(parse_declaration([*texts, "extra INT"], closed=stored.closed), stored)
         assert wider == replace(stored, fields=(*stored.fields, Field("INT", "extra"))), made
@@ -57,10 +61,13 @@ def test_repeated_definitions_change_nothing_and_never_warn(is_postgres, count):
 
 
 def test_notes_end_with_their_constraints():
-    table = created(
-        "CREATE TABLE t (a int, b int, c int, CONSTRAINT pk PRIMARY KEY (a, b), "
-        "CONSTRAINT fk FOREIGN KEY (a, c) REFERENCES t ON DELETE CASCADE DEFERRABLE INITIALLY DEFERRED)"
+    declared = created("CREATE TABLE t (a int, b int, c int, CONSTRAINT pk PRIMARY KEY (a, b))").declaration
+    first, *others = declared.fields
+    first = first.with_note("deferred", "fk").with_note(
+        "actions", Actions("fk", on_update="a", on_delete="c").note
     )
+    key = Reference("fk", (("a",), ("c",)), "t")
+    table = Table.new("t", replace(declared, fields=(first, *others), references=(key,)))
     only_key = Field("INT").with_note("key", "pk").default
     for actions, notes in (
         ("DROP CONSTRAINT fk, ADD CONSTRAINT fk FOREIGN KEY (a, c) REFERENCES t", only_key),

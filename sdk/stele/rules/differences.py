@@ -49,9 +49,12 @@ def ignored(what: str, facts: str) -> str:
 def comparable(table: Defined) -> Declaration:
     """A table's declaration with all its foreign keys and their deferral, for `rules_in`."""
     declared = with_keys(table) or Declaration()
-    deferred = [each.name for each in keys_of(table) if isinstance(each, ForeignKey) and each.deferred]
-    fields = [each.with_more_notes("deferred", *deferred) for each in declared.fields[:1]]
-    return replace(declared, fields=(*fields, *declared.fields[1:])) if deferred else declared
+    deferred = [each for each in keys_of(table) if isinstance(each, ForeignKey) and each.deferred]
+    fields = [
+        field.with_more_notes("deferred", *[each.name for each in deferred if each.columns[0] == field.name])
+        for field in declared.fields
+    ]
+    return replace(declared, fields=tuple(fields)) if deferred else declared
 
 
 def rules_in(declaration: Declaration | None, *, write_once: bool = False) -> Rules:

@@ -13,6 +13,8 @@ from sqlalchemy.util import asbool
 
 import stele.sql
 from stele.rules.declaration import Declaration, Field, fields_on, quoted
+from stele.rules.references import AnyKey, keys_of
+from stele.rules.sql import ForeignKey
 from stele.sql.compiler import DefinitionCompiler, Preparer, StatementCompiler, TypeCompiler
 from stele.sql.dialect_errors import with_both_classes
 from stele.sql.dialect_types import ADAPTED, DateTime, DeclaredDecimal
@@ -36,6 +38,17 @@ class _Execution(DefaultExecutionContext):
     def pre_exec(self) -> None:
         """Count the rows of all parts of a large INSERT, not only of the last."""
         self.execution_options = self.execution_options.union({"preserve_rowcount": True})
+
+
+def _options_of(key: AnyKey) -> dict[str, Any]:
+    """The actions and the deferral of a foreign key, without those that are the default."""
+    if not isinstance(key, ForeignKey):
+        return {}
+    actions = {"ondelete": key.on_delete, "onupdate": key.on_update}
+    found: dict[str, Any] = {name: each.upper() for name, each in actions.items() if each != "no action"}
+    if key.deferrable:
+        found |= {"deferrable": True, "initially": "DEFERRED" if key.deferred else "IMMEDIATE"}
+    return found
 
 
 class SteleDialect(DefaultDialect):
@@ -170,7 +183,7 @@ class SteleDialect(DefaultDialect):
         table = self._table(connection, table_name, schema, **options)
         declaration = table.declaration or Declaration()
         found: list[interfaces.ReflectedForeignKeyConstraint] = []
-        for each in declaration.references:
+        for each in keys_of(table):
             target = self._table(connection, each.table, schema, **options).declaration
             if (
                 target
@@ -184,6 +197,7 @@ class SteleDialect(DefaultDialect):
                         "referred_schema": None,
                         "referred_table": each.table,
                         "referred_columns": [*target.primary_key],
+                        **({"options": found_options} if (found_options := _options_of(each)) else {}),
                     }
                 )
         return found

@@ -189,8 +189,7 @@ def test_undrop_validates_the_keys(ledger):
 
 def test_the_last_release_verifies_a_journal_with_cascades(node, ledger, tmp_path, monkeypatch):
     ledger.query("DELETE FROM p")
-    key = node.send(node.admin, "GET", f"/v1/ledgers/{ledger.name}").json["verifier_key"]
-    (tmp_path / "policy").write_text(f"log {key}\nquorum none\n")
+    (tmp_path / "policy").write_text(str(ledger.make_policy()))
     monkeypatch.setenv("STELE_STATE_DIR", str(tmp_path / "state"))
     monkeypatch.setenv("STELE_TOKEN", node.admin)
     program = "import sys; from stele.cli.main import run; assert not run(sys.argv[1:])"

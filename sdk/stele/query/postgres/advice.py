@@ -5,7 +5,9 @@ These texts are part of an error's message, because most libraries do not show i
 
 DELETES = (
     "to allow deletes, convert each such foreign key in PostgreSQL's dialect: "
-    "ALTER TABLE … DROP CONSTRAINT …, ADD CONSTRAINT … FOREIGN KEY …, in one statement or transaction"
+    "ALTER TABLE … DROP CONSTRAINT …, ADD CONSTRAINT … FOREIGN KEY …, "
+    "in one statement or transaction. A key on nested fields, or to a table without a primary key, "
+    "can only be dropped"
 )
 SEQUENCES = (
     "use a serial or identity column (Django: BigAutoField; GORM: the tag autoIncrement; "
