@@ -2,6 +2,7 @@
 
 # ruff: noqa: F811, S608
 
+from datetime import UTC, datetime, timedelta
 from functools import partial
 from itertools import count
 
@@ -9,6 +10,7 @@ import psycopg
 import pytest
 
 from node.service.schema import declaring
+from stele.client import Client
 from stele.client.queries.postgres import Statement
 from tests.client.postgres_migrations import differences
 from tests.client.test_postgres_statements import client, cluster, failure, run, sql, sqlstate  # noqa: F401
@@ -87,19 +89,23 @@ async def test_partiql_defines_in_a_transaction(ledger):
     assert [each.state for each in (await ledger.table("cars")).indexes] == ["ready"]
 
 
-async def size(ledger):
-    return (await ledger.info()).size
+async def blocks(ledger):
+    """Count the blocks other than seals."""
+    found = [await ledger.block(seq) for seq in range((await ledger.info()).size)]
+    return sum(each["header"]["kind"] != "seal" for each in found)
 
 
 @pytest.mark.parametrize("rounds", [12, pytest.param(600, marks=pytest.mark.slow)])
 async def test_random_migrations_agree_with_postgres(client, rounds):
     with running() as server, psycopg.connect(server.dsn, autocommit=True) as connection:
         found = [each async for each in differences(partial(new_ledger, client), connection, rounds)]
-    assert not found, "\n\n".join(f"{text}\nStele: {ours}\nPostgreSQL: {theirs}" for text, ours, theirs in found)
+    assert not found, "\n\n".join(
+        f"{text}\nStele: {ours}\nPostgreSQL: {theirs}" for text, ours, theirs in found
+    )
 
 
 async def test_a_rollback_and_a_failed_statement_undo_definitions(ledger, db):
-    before = await size(ledger)
+    before = await blocks(ledger)
     tx = await begun(db, "CREATE TABLE u (id serial PRIMARY KEY); INSERT INTO u DEFAULT VALUES")
     async for _ in tx.run(Statement("DROP TABLE u, t"), savepoint=0):
         pass
@@ -114,7 +120,7 @@ async def test_a_rollback_and_a_failed_statement_undo_definitions(ledger, db):
         ["2", "b", "1", "1"],
     ]
     await tx.abort()
-    assert await size(ledger) == before
+    assert await blocks(ledger) == before
 
 
 async def test_a_name_is_dropped_and_created_again(ledger, db):
@@ -142,11 +148,10 @@ async def test_buffered_rows_get_the_keys_of_a_new_primary_key(ledger, db):
 
 
 async def test_changes_of_one_table_share_a_block(ledger, db):
-    before = await size(ledger)
+    before = await blocks(ledger)
     text = "CREATE TABLE u (a int); ALTER TABLE u ADD b int; ALTER TABLE t ADD c int; ALTER TABLE t ADD d int"
     await (await begun(db, text)).commit()
-    blocks = [await ledger.block(seq) for seq in range(before, await size(ledger))]
-    assert sum(each["header"]["kind"] != "seal" for each in blocks) == 2
+    assert await blocks(ledger) == before + 2
     await (
         await begun(db, "ALTER TABLE t ADD CONSTRAINT c CHECK (n > 0); ALTER TABLE t DROP CONSTRAINT c")
     ).commit()
@@ -223,3 +228,64 @@ async def test_a_long_validation_is_resumed_in_a_transaction(db, monkeypatch):
     await run(db, "INSERT INTO t SELECT g, 'm' || g, g FROM generate_series(2001, 2002) g")
     assert await sqlstate(run(tx, "INSERT INTO t VALUES (0, 'a', 1)")) == "23505"
     await tx.commit()
+
+
+async def test_a_pending_unique_index_compares_typed_values(db):
+    row = "9007199254740993, 1.50, '2027-01-02 03:04:05+00', true, 0.5"
+    await run(db, "CREATE TABLE u (a int8, b numeric(9, 2), c timestamptz, d bool, e float8)")
+    await run(db, f"INSERT INTO u VALUES ({row})")
+    tx = await begun(db, "ALTER TABLE u ADD f text DEFAULT 'x'; ALTER TABLE u ADD UNIQUE (a, b, c, d, e, f)")
+    assert await sqlstate(run(tx, f"INSERT INTO u VALUES ({row})")) == "23505"
+    await run(tx, f"INSERT INTO u VALUES ({row}, 'y')")
+    await tx.commit()
+
+
+async def test_an_index_is_not_read_after_a_change_of_its_type(db):
+    await run(db, "CREATE UNIQUE INDEX one ON t (n)")
+    tx = await begun(db, "ALTER TABLE t ALTER n TYPE numeric(9, 2); INSERT INTO t VALUES (3, 'c', 10.5)")
+    assert await sqlstate(run(tx, "INSERT INTO t VALUES (4, 'd', 20.0)")) == "23505"
+    text = "SELECT id FROM t WHERE n > 9.5 ORDER BY n"
+    assert await script(tx, text) == [["1"], ["3"], ["2"]]
+    await tx.commit()
+    assert await script(db, text) == [["1"], ["3"], ["2"]]
+
+
+async def test_every_kind_of_read_knows_a_new_table(ledger, db):
+    async def migrate(tx):
+        await tx.query("DROP TABLE t")
+        await tx.query("CREATE TABLE t (v INT)")
+        await tx.query("CREATE INDEX ON t (v)")
+        await tx.put("t", "a", {"v": 1})
+        assert await tx.query("SELECT VALUE count(*) FROM t WHERE v > 0") == [1]
+        assert await tx.query("SELECT VALUE k FROM t BY k WHERE k >= '' ORDER BY k DESC") == ["a"]
+        assert await tx.query("SELECT * FROM history(t)") == []
+        assert len(await tx.query(f"SELECT * FROM history('{former.id}')")) == 2
+        assert await tx.query("SELECT VALUE column_name FROM information_schema.columns") == ["v"]
+        listed = await tx.query("SELECT * FROM information_schema.user_tables WHERE status = 'ACTIVE'")
+        assert [(each["name"], len(each["indexes"])) for each in listed] == [("t", 1)]
+        assert len(await tx.query("SELECT * FROM changes()")) == 2
+
+    former = await ledger.table("t")
+    await ledger.transact(migrate)
+
+
+async def test_only_an_administrator_defines_in_a_transaction(cluster, client, ledger, db):
+    token = await client.create_token(ledger.name, datetime.now(UTC) + timedelta(days=1))
+    await client.add_grant(ledger.name, "writer", ledger=ledger.name, table="t")
+    await run(db, "CREATE TABLE hidden (a int)")
+    async with Client(cluster.nodes[0].url, token=token) as other:
+        tx = await begun(other.ledger(ledger.name).postgres(), "INSERT INTO t VALUES (3, 'c', 1)")
+        for text in ("DROP TABLE t", "CREATE TABLE u (a int)", "ALTER TABLE t ADD b int"):
+            assert await sqlstate(run(tx, text)) == "42501"
+        assert [each.name for each in await tx.tables()] == ["t"]
+        await tx.commit()
+
+
+async def test_a_commit_continues_its_check_of_concurrent_writes(ledger, db, monkeypatch):
+    tx = await begun(db, "ALTER TABLE t ADD CHECK (n > 0)")
+    for key in range(3, 7):
+        await run(db, f"INSERT INTO t VALUES ({key}, 'c', 1)")
+    monkeypatch.setattr(declaring, "CHECK_TIMEOUT_S", -1)
+    monkeypatch.setattr("node.ledger.validation._BLOCKS_AT_ONCE", 2)
+    await tx.commit()
+    assert len((await ledger.table("t")).declaration.checks) == 1

@@ -75,9 +75,7 @@ class SchemaChanges:
     ) -> list[str]:
         """Add all steps of a statement to a transaction, or none. Returns the statement's warnings."""
         if transaction.key is not None:
-            raise Problem(
-                "invalid-header", "a transaction with an idempotency key cannot create, alter or drop"
-            )
+            raise Problem("invalid-header", "a transaction with an idempotency key cannot define tables")
         is_postgres = isinstance(change, SchemaSteps)
         defining = Defining(self.writer, self._declaring, sender, transaction, is_postgres, awaits_builds)
         if isinstance(change, SchemaSteps):
@@ -154,11 +152,17 @@ class SchemaChanges:
                 self.writer.sessions.end(tx)
                 raise
             return await self.writer.commit_open(tx, transaction, sender.principal, signed, context)
+        is_over = True
+        transaction.savepoints.release(0)  # The validations now rely on all of its writes.
         try:
             stamp = tx, self.writer.stamps.now_us()
             _, outcome = await self.commit(sender, transaction, stamp, signed, context)
+        except Problem as problem:
+            is_over = problem.slug != "check-incomplete"  # A repeated commit continues the check.
+            raise
         finally:
-            self.writer.sessions.end(tx)
+            if is_over:
+                self.writer.sessions.end(tx)
         if isinstance(outcome, Refused) and outcome.reason in OVERTAKEN:
             return Refused("condition-failed", outcome.detail)
         return outcome if isinstance(outcome, Committed | Refused) else None
