@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 from collections.abc import Sequence
 
-from msgspec.structs import astuple, replace
+from msgspec.structs import asdict, replace
 
 from chaos.simulation.declared_workload import origin
 from chaos.simulation.provable_workload import ProvableWorkload
@@ -90,8 +90,8 @@ def _varied(step: Step, present: dict[str, Sql | None], rng: random.Random) -> l
     if rng.random() < 0.5:
         return [step]
     if isinstance(step, DeclareTable):
-        return [AlterTable(*astuple(step), rng.choice(_SQL), present.get(step.table))]
+        return [AlterTable(**asdict(step), sql=rng.choice(_SQL), replaced_sql=present.get(step.table))]
     if isinstance(step, CreateDeclaredTable):
         counter = StartCounter(step.table, "n", 1, step.salt)
-        return [CreateSqlTable(*astuple(step), rng.choice(_SQL)), *[counter] * rng.choice((0, 1, 1, 2))]
+        return [CreateSqlTable(**asdict(step), sql=rng.choice(_SQL)), *[counter] * rng.choice((0, 1, 1, 2))]
     return [step]

@@ -142,6 +142,7 @@ class BufferedWrites:
 
     def _set(self, writes: TableWrites, key: str, state: Earlier) -> None:
         if self._savepoints:
-            earlier = writes.steps.get(self.step, {}).get(key, "unwritten")
+            written = writes.steps.get(self.step, {})
+            earlier: Earlier = written[key] if key in written else "unwritten"  # noqa: SIM401
             self._savepoints.note((writes, self.step), key, earlier)
         writes.set(self.step, key, state)

@@ -49,10 +49,10 @@ def without_stale_values(
         previous = writes[max(place - 1, 0)]  # A row with a new key is a delete and then a put.
         stale = stale_in(previous if previous.document is None and previous.table == each.table else each)
         # As JSON, because Python's True equals 1.
-        if names := [
+        if repeated := [
             name for name in kept.keys() & stale.keys() if encode(kept[name]) == encode(stale[name])
         ]:
-            document = _without_fields(each.document, names)
+            document = _without_fields(each.document, repeated)
             found[place] = replace(each, document=document, hash=each.hash and hash_of(document))
     return found
 

@@ -99,7 +99,9 @@ def _rows_and_work(store: Store, command: Transact) -> tuple[int, int]:
         if name not in indexes:
             table = None if state is None else state.tables.get(name)
             indexes[name] = (
-                {} if table is None else {key: each.provable for key, each in table.indexes.items()}
+                {}
+                if table is None
+                else {key: each.provable is not None for key, each in table.indexes.items()}
             )
         return indexes[name]
 

@@ -178,7 +178,7 @@ def prepare(
             dropped=[each.name for each in tables if each.may_read and each.is_dropped],
             strict=strict,
             declarations={each.name: each.declaration for each in tables}
-            | {name: each and each.declaration for name, each in former},
+            | {name: each.declaration if each else None for name, each in former},
         )
     except QueryInvalid as error:
         raise instead_of_renaming(statement, tables) or error from None

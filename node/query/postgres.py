@@ -54,7 +54,7 @@ def prepare_postgres(
     parameters = tuple([each if each in OIDS else UNKNOWN.name for each in planned.parameter_names])
     description = Description(planned.command, parameters, columns)
     read = {each.name: each.declaration for each in tables if each.name in planned.from_tables}
-    read |= {name: each and each.declaration for name, each in former.items()}
+    read |= {name: each.declaration if each else None for name, each in former.items()}
     warnings = _untyped_mirrors(read) if any(each.is_beside_source for each in tables) else ()
     converted = conversions(planned) if postgres.parameter_types else None
     return (

@@ -84,7 +84,7 @@ def _indexed(transaction: Transaction, table: str, index: str, wanted: IndexRang
 
 def _best_index(transaction: Transaction, table: str, fields: Sequence[Field]) -> tuple[str, list[Field]]:
     """The ready index that begins with the most of `fields`, and those fields in its order."""
-    by_path = {(folded(each.name),): each for each in fields}
+    by_path: dict[tuple[str, ...], Field] = {(folded(each.name),): each for each in fields}
     best: tuple[str, list[Field]] = "", []
     for index in transaction.view.indexes(table):
         paths = [tuple(map(folded, parse_field(each))) for each in index.fields]

@@ -179,8 +179,8 @@ class KeyActions:
         while wave:
             tasks: list[tuple[Action, TableEntry, ForeignKey, dict[str, str | None]]] = []
             for table, gone in wave.items():
-                deleted = {old: new for old, new in gone.items() if new is None}
-                moved = {old: new for old, new in gone.items() if new is not None}
+                deleted: dict[str, str | None] = {old: new for old, new in gone.items() if new is None}
+                moved: dict[str, str | None] = {old: new for old, new in gone.items() if new is not None}
                 for entry, key in self._acting(table):
                     tasks += [(key.on_delete, entry, key, deleted), (key.on_update, entry, key, moved)]
             wave = {}

@@ -597,7 +597,7 @@ class StatementReads:
 
     async def _declaration(self, table: str, past: Snapshot | History) -> Declaration | None:
         entry = await self._entry(table, past)
-        return entry and entry.declaration
+        return None if entry is None else entry.declaration
 
     async def _entry(self, table: str, past: Snapshot | History, by_label: bool = False) -> TableEntry | None:
         """What a plan needs to read a table's past; None if the table is unknown or not readable."""

@@ -166,7 +166,7 @@ def _described(info: IndexInfo, may_read: bool, read_seq: int = -1) -> schemas.I
         name=info.name,
         fields=list(info.fields),
         unique=info.unique,
-        state="ready" if info.state in ("past", "pending") else info.state,
+        state="ready" if info.state == "past" or info.state == "pending" else info.state,
         created_seq=info.created_seq,
         documents_done=info.documents_done,
         documents_total=info.documents_total,

@@ -153,8 +153,8 @@ def _check_protected(before: TableEntry, after: TableEntry) -> None:
 
 def _check_columns(entry: TableEntry) -> None:
     sql, seen = entry.sql or NO_SQL, set()
-    for each in (*sql.columns, *sql.indexes):
-        if len(each.label) > declaration.NAME_LENGTH_MAX:
+    for label in [each.label for each in sql.columns] + [each.label for each in sql.indexes]:
+        if len(label) > declaration.NAME_LENGTH_MAX:
             raise RuleBroken("rule-refused", f"a name has at most {declaration.NAME_LENGTH_MAX} characters")
     labels = {each.name: each.label for each in sql.columns}
     for field in (entry.declaration or Declaration()).fields:

@@ -243,10 +243,10 @@ class References:
             target = after if each.table == after.name else self._entries.get(each.table)
             if target is not None or self._is_whole:
                 _check_target(declaration, each, target)
-        for each in keys_of(after):
-            target = after if each.table == after.name else self._entries.get(each.table)
-            if isinstance(each, ForeignKey) and target is not None and not key_fields(target.declaration):
-                raise DeclarationInvalid(f"reference {quoted(each.name)} needs a primary key: drop it first")
+        for key in keys_of(after):
+            target = after if key.table == after.name else self._entries.get(key.table)
+            if isinstance(key, ForeignKey) and target is not None and not key_fields(target.declaration):
+                raise DeclarationInvalid(f"reference {quoted(key.name)} needs a primary key: drop it first")
 
 
 def _check_columns(declaration: Declaration, keys: Sequence[ForeignKey]) -> None:

@@ -55,7 +55,7 @@ def receipt_item(report: ReceiptReport, policy: TrustPolicy, claim: dict[str, An
             item["revisions"] = [_fact(fact) for fact in facts]
         else:
             item |= _shown(report.proven.revision, report.proven.table_state)
-    entries = [each.index.entry for each in report.ranges] + [report.proven and report.proven.entry]
+    entries = [each.index.entry for each in report.ranges] + [report.proven.entry if report.proven else None]
     if labels := [
         text for each in dict.fromkeys(entries) if each for text in label_texts(each.name, each.sql)
     ]:

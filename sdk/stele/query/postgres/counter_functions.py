@@ -5,7 +5,7 @@ An argument can be a parameter or a column, so a name is resolved when the funct
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -116,12 +116,12 @@ def _serial_sequence(tables: Tables, context: RunContext, text: str, column: str
     return None if field.notes.identity is None else f"public.{quote_ident(sequence)}"
 
 
-FUNCTIONS = {
-    "nextval": (_next, "text -> int8"),
-    "setval": (_set, "text int8 -> int8", "text int8 bool -> int8"),
-    "currval": (_current, "text -> int8"),
-    "lastval": (_last, "-> int8"),
-    "pg_get_serial_sequence": (_serial_sequence, "text text -> text"),
+FUNCTIONS: dict[str, tuple[Callable[..., Value], list[str]]] = {
+    "nextval": (_next, ["text -> int8"]),
+    "setval": (_set, ["text int8 -> int8", "text int8 bool -> int8"]),
+    "currval": (_current, ["text -> int8"]),
+    "lastval": (_last, ["-> int8"]),
+    "pg_get_serial_sequence": (_serial_sequence, ["text text -> text"]),
 }
 """The computation and the signatures of each function."""
 
@@ -135,7 +135,7 @@ def as_text(argument: syntax.Node) -> syntax.Node:
 
 def call(tables: Tables, name: str, arguments: Sequence[Typed], at: int) -> Typed:
     """Resolve a call of one of FUNCTIONS. Raises Invalid."""
-    compute, *texts = FUNCTIONS[name]
+    compute, texts = FUNCTIONS[name]
     found = chosen(name, [signature(each, None) for each in texts], arguments, at)
     nodes = tuple([each.node for each in map(coerce, arguments, found.parameters)])
     if name.endswith("val") and nodes and isinstance(nodes[0], Literal_) and nodes[0].value is not None:

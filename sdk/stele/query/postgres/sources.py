@@ -89,7 +89,9 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self._last = {each.label: each.entry for each in readable if each.is_dropped} | self._present
         self._former = former
         self.declarations = {each.name: each.declaration for each in tables}
-        self.declarations |= {name: each and each.declaration for name, each in (former or {}).items()}
+        self.declarations |= {
+            name: each.declaration if each else None for name, each in (former or {}).items()
+        }
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
         """Maps each table column's typed expression to the raw document field that the expression reads."""
@@ -316,7 +318,7 @@ def _entry(
     variables = tuple([each.text for each in (source.name, source.key) if each is not None])
     named = renamed(columns, alias.columns)
     row = None if isinstance(source.expression, tree.Call) else read(source)
-    stored_key = source.key and Typed(replace(source.key, scoped=True), TEXT)
+    stored_key = None if source.key is None else Typed(replace(source.key, scoped=True), TEXT)
     return Namespace((Range(alias.name, named, variables, tuple(key), row, stored_key),), named)
 
 
