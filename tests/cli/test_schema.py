@@ -8,18 +8,23 @@ from contextlib import suppress
 from itertools import count
 from random import Random
 
+import msgspec
 import pytest
 
 from stele.client import BlockingClient, Client, Put
 from stele.client.schema import deployment
 from stele.client.schema.files import read_folder
 from stele.client.session import LedgerSession
+from stele.format.limits import TRANSACTION_ROWS_MAX
+from stele.query.syntax.schema import CreateTable
 from tests.client.conftest import url_of
 from tests.query.generated_tables import generated_table
 
 pytestmark = pytest.mark.system
 
 POSTGRES, PARTIQL = "\\dialect postgres\n", "\\dialect partiql\n"
+PADDING = {"padding": "x" * 4_000}
+"""With this, 1,100 rows exceed a transaction."""
 
 
 @pytest.fixture(autouse=True)
@@ -57,10 +62,14 @@ def apply(stele, ledger, folder):
 
 
 def load(books, rows):
+    padding = PADDING if rows < TRANSACTION_ROWS_MAX else {}
     books.create_table("big", ["id INT PRIMARY KEY", "n INT CHECK (n < 9)"])
     for start in range(0, rows, 550):
         books.write(
-            [Put("big", str(each), {"id": each, "n": 0}) for each in range(rows)[start : start + 550]]
+            [
+                Put("big", str(each), {"id": each, "n": 0, **padding})
+                for each in range(rows)[start : start + 550]
+            ]
         )
 
 
@@ -165,7 +174,7 @@ def test_a_run_is_killed_after_each_step(single, books, folder, monkeypatch, row
         with suppress(Killed):
             asyncio.run(deploy(single, books.name, folder))
             break
-    assert len(seen) > 28 + rows // deployment.BATCH_DOCUMENTS_MAX
+    assert len(seen) > 12 + rows // deployment.BATCH_DOCUMENTS_MAX
     check_steps_ran_once(books, rows)
 
 
@@ -344,7 +353,7 @@ def test_a_repeated_check_warns(apply, books, dialect):
 def test_a_resumed_fill_takes_keys_with_quotes_and_leaves_out_later_rows(apply, books):
     books.create_table("big", ["n INT CHECK (n < 9)"])
     for name in ("d'Arc", "O'Neil"):
-        books.write([Put("big", f"{name}{each}", {"n": 0}) for each in range(550)])
+        books.write([Put("big", f"{name}{each}", {"n": 0, **PADDING}) for each in range(550)])
     books.put("big", "y", {"n": 8})
     apply("UPDATE big SET n = n + 1", code=1)
     books.put("big", "y", {"n": 0})
@@ -370,7 +379,7 @@ def test_a_default_that_reads_the_clock_does_not_run_in_batches(apply, books):
 
 @pytest.fixture
 def interrupt(single, ledger, folder, monkeypatch):
-    """Runs a definition as the first file, and kills the run before it records the result."""
+    """Runs CREATE INDEX as the first file, and kills the run before it records the result."""
 
     async def die(*_):
         raise Killed
@@ -386,19 +395,29 @@ def interrupt(single, ledger, folder, monkeypatch):
 
 
 def test_a_definition_that_took_effect_before_a_kill_cannot_change(interrupt, apply, books):
-    interrupt("CREATE TABLE u")
-    assert "has changed" in apply("CREATE TABLE v", code=4).err
+    interrupt("CREATE INDEX u ON t (n)")
+    assert "has changed" in apply("CREATE INDEX v ON t (n)", code=4).err
+    apply("CREATE INDEX u ON t (n)")
+    assert [each.name for each in books.indexes("t")] == ["u"]
+
+
+def test_a_definition_commits_with_its_record(apply, books):
+    apply("ALTER TABLE t ADD n INT")
+    record = min(books.history("stele_schema", "1"), key=lambda each: each.seq)
+    assert books.block(record.seq - 1)["header"]["tx"] == record.tx
+
+
+@pytest.mark.parametrize("has_happened", [False, True])
+def test_a_definition_that_an_earlier_release_has_begun_runs_once(apply, books, folder, has_happened):
+    (folder / "1.sql").write_text("CREATE TABLE u")
+    books.create_table("stele_schema")
+    effects = msgspec.json.encode([CreateTable("u")]).decode()
+    begun = {"hash": read_folder(folder)[0].hashes[1], "seq": books.info().size - 1, "effects": effects}
+    books.put("stele_schema", "1", {"file": "1.sql", "done_hash": "", "begun": begun})
+    if has_happened:
+        books.create_table("u")
     apply("CREATE TABLE u")
-    assert {"u", "v"} & {each.name for each in books.tables()} == {"u"}
-
-
-@pytest.mark.parametrize("column", ["text DEFAULT 'x'", "serial"])
-def test_a_new_type_that_removes_a_default_is_applied_once(interrupt, apply, books, column):
-    apply(f"{POSTGRES}CREATE TABLE u (a {column})", name="0.sql")
-    text = "ALTER TABLE u ALTER a TYPE BOOL, ADD CHECK (a IS NOT NULL)"
-    interrupt(text)
-    apply(text)
-    assert len(books.table("u").declaration.checks) == 1
+    assert books.table("u").state == "active"
 
 
 def test_a_numbered_file_is_not_skipped(apply, books, folder):

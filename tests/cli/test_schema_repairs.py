@@ -65,8 +65,8 @@ def test_a_definition_that_changed_nothing_has_not_run(books, folder_of, repaire
 
 
 def test_a_definition_that_took_effect_before_a_kill_has_run(interrupt, books, folder_of):
-    interrupt("CREATE TABLE u")
-    for files in ({2: INSERT}, {0: INSERT, 1: "CREATE TABLE u"}):
+    interrupt("CREATE INDEX u ON t (n)")
+    for files in ({2: INSERT}, {0: INSERT, 1: "CREATE INDEX u ON t (n)"}):
         for preview in (True, False):
             with pytest.raises(Conflict):
                 books.apply_schema(folder_of(files), preview=preview)

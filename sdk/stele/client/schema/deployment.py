@@ -1,8 +1,9 @@
 """Apply SQL scripts to a ledger, each statement once.
 
-Each file has a progress record in the ledger. A write commits together with the record's next state, and only
-if the record has not changed. DDL cannot join a transaction, so its expected effects are first stored in the
-record. The leader executes the DDL only while the record has that version (stele.wire.schema_claims).
+Each file has a progress record in the ledger. A statement commits together with the record's next state, and
+only if the record has not changed. CREATE INDEX and UNDROP run outside a transaction, so their expected
+effects are first stored in the record. The leader executes them only while the record has that version
+(stele.wire.schema_claims).
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from stele.client.models import Document, QueryRows
 from stele.client.queries.batches import TOO_LARGE, BatchSize
 from stele.client.queries.postgres import PostgresStatements, Statement
 from stele.client.queries.script import Step
-from stele.client.schema.effects import Effect, Tables, effects_of
+from stele.client.schema.effects import Effect, Tables, effects_of, runs_alone
 from stele.client.schema.files import Script, placed, read_folder
 from stele.client.schema.fills import Fill
 from stele.client.schema.records import Begun, Record, check_unchanged, compare, record_of
@@ -234,7 +235,6 @@ class _FileRun:
                 raise VersionMismatch("another run has changed the file's record")
             if self._record.is_blank:
                 await self._check_is_next(transaction)
-            await transaction.put(RECORDS, self._script.key, msgspec.to_builtins(record))
             for step in steps:
                 self._step = step
                 if step.is_postgres:
@@ -245,6 +245,8 @@ class _FileRun:
                         QueryRows
                     )
                     self._warn(*found.warnings, *found.notices)
+            # A signed write must follow the definitions.
+            await transaction.put(RECORDS, self._script.key, msgspec.to_builtins(record))
             return transaction
 
         committed = (await self._ledger.transact(work)).committed
@@ -284,8 +286,10 @@ class _FileRun:
         self._step = step
         if is_filling:
             await self._fill(step, following, begun)
-        elif first_word(step.text) in DEFINING:
+        elif runs_alone(step):
             await self._define(step, following)
+        elif first_word(step.text) in DEFINING:
+            await self._commit(following, [step])
         elif first_word(step.text) in ("BEGIN", "START"):
             await self._commit(following, enclosed)
         elif not await self._commit_if_small(following, step):
@@ -366,7 +370,7 @@ class _FileRun:
             return error.slug == "erased"
         return True
 
-    # Definitions.
+    # Statements outside a transaction.
 
     async def _define(self, step: Step, following: Record) -> None:
         tables, seq = await _tables(self._ledger)

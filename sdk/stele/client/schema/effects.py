@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import islice
 from typing import cast
 
 from msgspec.structs import replace
@@ -13,10 +14,8 @@ from stele.query.postgres import schema_steps, zones
 from stele.query.postgres.columns import without_unfit_default
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.schema_steps import Redeclare
-from stele.query.syntax.declarations import altered
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
-    AlterTable,
     CreateIndex,
     CreateTable,
     DropIndex,
@@ -27,10 +26,10 @@ from stele.query.syntax.schema import (
     quoted,
     quoted_path,
 )
+from stele.query.syntax.tokens import spans
 from stele.query.syntax.tree import Define
 from stele.rules.declaration import Declaration
 from stele.rules.initial_values import with_not_nulls
-from stele.rules.references import split_keys, with_keys
 from stele.rules.sql import NO_SQL
 from stele.rules.table import TableEntry
 from stele.wire.ledgers import IndexInfo, TableInfo
@@ -63,22 +62,23 @@ def index_text(table: str, index: IndexInfo | CreateIndex) -> str:
     return f"CREATE {kind}INDEX {quoted(index.name)} ON {quoted(table)} ({fields}){summed}"
 
 
+def runs_alone(step: Step) -> bool:
+    """Whether a statement is UNDROP, or CREATE INDEX, which builds in the background only if it is alone."""
+    tokens = (step.text[begin:end].upper() for kind, begin, end in spans(step.text) if kind != "space")
+    words = [each for each in islice(tokens, 4) if each not in ("UNIQUE", "PROVABLE")]
+    return words[:1] == ["UNDROP"] or words[:2] == ["CREATE", "INDEX"]
+
+
 def effects_of(step: Step, tables: Tables, seq: int) -> list[Effect]:
-    """Predict a DDL statement's schema changes, in order. `tables` are those of block `seq`."""
+    """Predict the changes of a statement that runs alone. `tables` are those of block `seq`."""
     try:
-        effects = postgres_effects(step.text, tables) if step.is_postgres else _of_partiql(step.text, tables)
+        effects = _of_postgres(step.text, tables) if step.is_postgres else _of_partiql(step.text, tables)
     except QueryInvalid:
         return []  # The node will refuse the statement, and say why.
-    # A later Redeclare only notes unique constraints, which `has_happened` does not compare.
-    return [
-        each
-        for place, each in enumerate(effects)
-        if (place and isinstance(each, Redeclare)) or not has_happened(each, tables, seq)
-    ]
+    return [each for each in effects if not has_happened(each, tables, seq)]
 
 
-def postgres_effects(text: str, tables: Tables, time_zone: str = "UTC") -> list[Effect]:
-    """The steps of a DDL statement in PostgreSQL's dialect. Raises QueryInvalid."""
+def _of_postgres(text: str, tables: Tables) -> list[Effect]:
     known = []
     for table in tables.values():
         indexes = [
@@ -87,24 +87,23 @@ def postgres_effects(text: str, tables: Tables, time_zone: str = "UTC") -> list[
             if each.state == "ready"
         ]
         known.append(Table(entry_of(table), tuple(indexes)))
-    with zones.planning_in(time_zone):
+    with zones.planning_in("UTC"):
         return [*definition(text, known)[0].steps]
 
 
 def _of_partiql(text: str, tables: Tables) -> list[Effect]:
-    change = cast("Define", parse(text).tree).change
-    if isinstance(change, CreateTable | UndropTable):
+    change = cast("CreateIndex | UndropTable", cast("Define", parse(text).tree).change)
+    if isinstance(change, UndropTable):
         return [change]
-    if (table := table_called(tables, change.table)) is None:
-        return []
-    if isinstance(change, AlterTable):
-        after, sql = split_keys(altered(with_keys(table), change), table.sql or NO_SQL)
-        return [Redeclare(table.name, None, after, None, change.write_once, sql)]
-    return [replace(change, table=table.name)]
+    table = table_called(tables, change.table)
+    return [] if table is None else [replace(change, table=table.name)]
 
 
 def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
-    """Whether the tables show a change that was planned at block `seq`."""
+    """Whether the tables show a change that was planned at block `seq`.
+
+    Records of earlier releases have changes of every kind.
+    """
     if isinstance(effect, UndropTable):
         return any(effect.table_id in (each.id, each.name) for each in tables.values())
     if (table := tables.get(effect.table)) is None:
