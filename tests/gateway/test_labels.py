@@ -11,7 +11,9 @@ import pytest
 
 from stele.cli.main import run
 from stele.client import BlockingClient, SteleError
+from stele.common.observer import Observer
 from stele.format.signed_write import ApprovalRule
+from stele.period.copying import copy_definitions
 from tests.gateway.conftest import running_gateway
 from tests.gateway.test_renames import TABLES, lines, outcome
 from tests.storage.snapshot.test_protected import ADA
@@ -216,3 +218,23 @@ def test_errors_of_a_validation_and_of_a_commit_have_the_labels(sql, renamed):
     sql.execute("INSERT INTO c VALUES (1); ALTER TABLE c RENAME TO child; ALTER TABLE child RENAME p TO q")
     sql.execute("ALTER TABLE child RENAME CONSTRAINT c_p_fkey TO of_people")
     assert outcome(sql, "INSERT INTO child VALUES (9)") == ("23503", "child", "q", "of_people")
+
+
+def test_a_file_of_a_schema_renames(ledger, tmp_path):
+    statements = "CREATE TABLE t (a int); ALTER TABLE t RENAME a TO b; INSERT INTO t VALUES (1)"
+    (tmp_path / "1.sql").write_text(f"\\dialect postgres\n{statements}; ALTER TABLE t RENAME TO u;")
+    ledger.apply_schema(tmp_path)
+    assert ledger.table("t").labels == ["table t as u"]
+    assert ledger.query("SELECT VALUE b FROM t") == [1]
+
+
+def test_the_next_ledger_of_a_series_has_the_labels(database, sql, ledger, renamed):
+    sql.execute("CREATE INDEX one ON people (email); ALTER INDEX one RENAME TO two; CREATE TABLE t (id int)")
+    ledger.create_table("plain")
+    ledger.put("plain", "a", {})
+    sql.execute("ALTER TABLE plain RENAME TO other")
+    with BlockingClient(database.endpoint) as client:
+        client.create_ledger(f"{ledger.name}-next")
+        following = client.ledger(f"{ledger.name}-next")
+        copy_definitions(ledger, following, None, Observer())
+        assert [each.labels for each in following.tables()] == [each.labels for each in ledger.tables()]

@@ -11,15 +11,18 @@ from stele.format.attachment import FileKeys, owner_part
 from stele.rules import holds
 from stele.rules.declaration import Check, Condition, Declaration, Field, Reference
 from stele.rules.erasure import DAY_US
+from stele.rules.sql import Sql, SqlColumn
 from stele.rules.system import ATTACHMENTS_TABLE, CONTEXTS_TABLE
 from stele.verify.chain import Chain
 from stele.verify.errors import Malformed, Unapproved
 from stele.verify.saved_chain import mark, restored, saved
 from storage import limits
 from storage.commands import (
+    AlterTable,
     ConcealHold,
     CreateDeclaredTable,
     CreateLedger,
+    CreateSqlTable,
     CreateSystemTable,
     Erase,
     Import,
@@ -182,7 +185,32 @@ def store_child_first(driver):
     return driver.one(driver.transact(driver.put("cars", "b", {"parent": "c"}), driver.put("cars", "c", {})))
 
 
+def label(**members):
+    def step(driver):
+        entry = entry_of(driver)
+        kept = driver.declare("cars", entry.declaration, write_once=entry.write_once_seq is not None)
+        return driver.one(AlterTable(*astuple(kept), Sql(**members), entry.sql))
+
+    return step
+
+
+def create_labelled(name):
+    return lambda d: d.one(CreateSqlTable(*astuple(d.create_table("parts")), None, False, Sql(label=name)))
+
+
 CASES = {
+    "label": ([], label(label="autos"), None),
+    "label of a held table": ([hold], label(label="autos"), "retained"),
+    "label of a retained table": ([retain(30)], label(label="autos"), "retained"),
+    "label of a write-once column": (
+        [declare(write_once=True)],
+        label(columns=(SqlColumn("n", "m"),)),
+        "retained",
+    ),
+    "label like a protected name": ([retain(30)], create_labelled("CARS"), "retained"),
+    "label of a dropped write-once table": ([ONCE, drop_table], create_labelled("cars"), "retained"),
+    "label that is taken": ([], create_labelled("cars"), "rule-refused"),
+    "reserved label": ([], label(label=CONTEXTS_TABLE), "rule-refused"),
     "derived key": ([KEYED], store("a%2Fb", id="a/b"), None),
     "wrong key": ([KEYED], store("b", id="c"), "constraint-violation"),
     "reference": ([refer], store("b", parent="a"), None),

@@ -170,7 +170,7 @@ class DeclarationSettings(Strict, kw_only=True, frozen=True):
             Name,
             Meta(
                 description="A ledger with a table of this name, from which `fields` get their types and "
-                "defaults of PostgreSQL's dialect."
+                "defaults of PostgreSQL's dialect. A new table also gets its labels."
             ),
         ]
         | UnsetType

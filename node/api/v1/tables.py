@@ -36,7 +36,7 @@ from stele.rules.documents import rules_of
 from stele.rules.errors import DeclarationInvalid
 from stele.rules.redeclaration import merged
 from stele.rules.references import split_keys, with_keys
-from stele.rules.sql import ForeignKey, Sql
+from stele.rules.sql import NO_SQL, Sql
 from stele.wire import ledgers as wire
 from storage.errors import TableUnknown
 from storage.store import Store
@@ -103,9 +103,10 @@ async def put_table(
     for wanted in settings.indexes:
         check_settings(wanted)
     writer, sender = changes.writer, HttpSender(call, changes.writer, gate.check)
-    alter, keys = await _alteration(call, writer, settings)
+    alter, model = await _alteration(call, writer, settings)
     declaration, write_once = alter(None), settings.write_once is True
-    stored, sql = split_keys(declaration, Sql(foreign_keys=keys or ()))
+    stored, sql = split_keys(declaration, model or NO_SQL)
+    sql = replace(sql, dropped=()).pruned(stored)
     table = CreateTable(name, is_optional=True, declaration=stored, write_once=write_once, sql=sql.stored)
     existed = not await changes.alone(
         sender, ledger, query.wanted_ledger, lambda each: each.create_table(table)
@@ -144,7 +145,8 @@ async def patch_table(
     settings, _ = await bodies.parse(call, schemas.DeclarationSettings)
     write_once = None if settings.write_once is UNSET else settings.write_once
     sender = HttpSender(call, changes.writer, gate.check)
-    alteration, keys = await _alteration(call, changes.writer, settings)
+    alteration, model = await _alteration(call, changes.writer, settings)
+    keys = None if model is None else model.foreign_keys
     warnings: list[str] = []
 
     def alter(before: Declaration | None) -> Declaration | None:
@@ -160,19 +162,19 @@ async def patch_table(
 
 async def _alteration(
     call: Call, writer: Writer, settings: schemas.DeclarationSettings
-) -> tuple[Alter, tuple[ForeignKey, ...] | None]:
+) -> tuple[Alter, Sql | None]:
     """Return a function that applies the requested `settings` to a table's schema. Raises Problem.
 
-    With `like`, also returns the model's foreign keys that allow deletes.
+    With `like`, also returns the model's properties, such as its labels and foreign keys.
     """
-    model = keys = None
+    model = sql = None
     if settings.like is not UNSET:
-        if settings.fields is UNSET:
-            raise Problem("invalid-field", "like needs fields: give that table's definitions", field="like")
         require(call.principal, "verify", settings.like, call.names[1])
         await writer.reads.strong()
         entry = _table(writer.store.view(settings.like), call.names[1]).entry
-        model, keys = with_keys(entry), () if entry.sql is None else entry.sql.foreign_keys
+        model, sql = with_keys(entry), entry.sql or NO_SQL
+        if settings.fields is UNSET and model is not None:
+            raise Problem("invalid-field", "like needs fields: give that table's definitions", field="like")
     given = None
     if settings.fields is not UNSET:
         try:
@@ -194,7 +196,7 @@ async def _alteration(
             raise Problem("invalid-field", f"fields: {error}", field="fields") from error
         return None if wanted == Declaration() else with_fitting_defaults(model or current, wanted)
 
-    return alter, keys
+    return alter, sql
 
 
 def _names(declaration: Declaration) -> set[str]:

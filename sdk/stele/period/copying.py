@@ -110,9 +110,9 @@ def _ledger_to_copy(source: BlockingLedger, table: TableInfo) -> str | None:
 
     This is the `like` option of table creation. Only what a definition cannot express needs it.
     """
-    declaration, keys = _rules(table)
+    declaration = table.declaration or Declaration()
     is_stated = all(each.with_note("mirrors") == each.released_form for each in declaration.fields)
-    return None if is_stated and not keys else source.name
+    return None if is_stated and table.sql is None else source.name
 
 
 def _rules(table: TableInfo) -> tuple[Declaration, tuple[ForeignKey, ...]]:
