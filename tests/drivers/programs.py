@@ -13,8 +13,8 @@ CLIENTS = Path(__file__).with_name("clients")
 JDBC = Path("/usr/share/java/postgresql.jar")
 
 
-def run(*command, **options):
-    done = subprocess.run(command, capture_output=True, text=True, timeout=200, check=False, **options)
+def run(*command, timeout_s=200, **options):
+    done = subprocess.run(command, capture_output=True, text=True, timeout=timeout_s, check=False, **options)
     assert done.returncode == 0, done.stdout[-2_000:] + done.stderr
     return done
 
@@ -35,11 +35,16 @@ def psql_script(name):
     return "psql", "-XAtq", "-f", CLIENTS / name
 
 
-def node_script(name, folder):
+def node_package(source, folder):
+    """Copy an npm package into a folder, install its dependencies, and return the copy."""
     needs(shutil.which("npm"), "npm")
-    package = shutil.copytree(CLIENTS, folder / "clients")
+    package = shutil.copytree(source, folder / source.name)
     run("npm", "ci", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", cwd=package)
-    return "node", package / name
+    return package
+
+
+def node_script(name, folder):
+    return "node", node_package(CLIENTS, folder) / name
 
 
 def java_source(name, zone):
