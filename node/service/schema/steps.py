@@ -34,7 +34,6 @@ from stele.rules.keys import document_key
 from stele.rules.names import check_name_free, name_protection
 from stele.rules.references import keys_of, split_keys, with_keys
 from stele.rules.sql import NO_SQL, ForeignKey
-from stele.rules.system import check_not_reserved
 from stele.rules.table import IndexDefinition, Table, TableEntry
 from stele.wire.ledgers import has_left
 from stele.wire.postgres import IN_TRANSACTION
@@ -43,7 +42,7 @@ from storage.apply.moving import stopped_by
 from storage.capacity import table_refusal
 from storage.errors import LedgerImporting, TableDropped, TableUnknown
 from storage.index.definition import check as check_index
-from storage.ledger_state import CATALOGUE_TABLE, LedgerState, TableState
+from storage.ledger_state import CATALOGUE_TABLE, TableState
 from storage.outcomes import Refused
 from storage.versions.command_versions import LATEST_VERSION
 from storage.versions.legacy import legacy_at
@@ -72,7 +71,8 @@ class Defining:
 
     async def create_table(self, change: CreateTable) -> None:
         name, view = change.table, self.transaction.view
-        state, known = self._begin(name), view.table(name)
+        self._begin(name)
+        known = view.table(name)
         if change.tags:
             raise Problem("query-invalid", "only clients of Amazon QLDB can create tables with tags")
         check_name(check_table_name, name)
@@ -92,8 +92,6 @@ class Defining:
             if known is None or known.state == "dropped":
                 self._check_name_free(name)
             self._check(known, entry, seq)
-            if state.phase == "live":
-                check_not_reserved(name)
         self._add(_creation(view.ledger, entry, self._origin()), entry, seq)
 
     def _check_name_free(self, name: str) -> None:
@@ -290,7 +288,7 @@ class Defining:
     def _ledger(self) -> str:
         return self.transaction.view.ledger
 
-    def _begin(self, table: str) -> LedgerState:
+    def _begin(self, table: str) -> None:
         """Check that the sender may define a table now, and make its entry a condition of the commit."""
         require(self.sender.principal, "define", self._ledger, table)
         self.writer.store.check_identity(self._ledger, self.transaction.view.ledger_id)
@@ -300,7 +298,6 @@ class Defining:
         if state.row.importing and self.sender.import_id() != state.row.id:
             raise LedgerImporting(state.name)
         self.transaction.remember_key(CATALOGUE_TABLE, table)
-        return state
 
     def _active(self, table: str) -> TableInfo:
         info = self.transaction.view.table(table)
