@@ -199,6 +199,7 @@ def test_either_a_delete_or_a_concurrent_child_fails(database, action, index):
         first.execute("INSERT INTO late VALUES (4)")
         with pytest.raises(psycopg.errors.SerializationFailure):
             second.commit()
+        assert outcome(second, "DELETE FROM p WHERE id = 4")[0] == "23503"
 
 
 @pytest.mark.extended

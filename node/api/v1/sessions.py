@@ -39,6 +39,7 @@ from node.api.v1.tables import described_table
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.config import Config
+from node.ledger.dropped_columns import without_stale_values
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Key, Transaction
@@ -487,7 +488,8 @@ async def delete_session_document(
     async with transactions.of(call, query) as transaction:
         await transactions.document(call, transaction, table, key)
         keys = KeyActions(transactions.writer, call.principal, transaction)
-        for each in await keys.completed([Write(table, key, None)]):
+        writes = await keys.completed([Write(table, key, None)])
+        for each in without_stale_values(transactions.writer.store, transaction, writes, bytes):
             transaction.write(each.table, each.key, each.document)
     return web.Response(status=204)
 

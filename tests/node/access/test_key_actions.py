@@ -60,6 +60,12 @@ def clerk(node, ledger, **roles):
 
 @pytest.mark.parametrize("path", ["statement", "transaction", "document", "qldb"])
 def test_every_transaction_runs_the_actions(node, ledger, path):
+    for each in (
+        "ALTER TABLE notes ADD gone int",
+        "UPDATE notes SET gone = 1",
+        "ALTER TABLE notes DROP gone",
+    ):
+        sql(node, ledger, each)
     statement = "DELETE FROM p WHERE id = 1"
     if path == "statement":
         assert len(list(ledger.query(statement))) == 1
@@ -100,13 +106,18 @@ def test_a_reference_refuses_deletes_until_it_is_converted(node, ledger):
     assert rows(ledger, "old") == []
 
 
-def test_partiql_shows_keeps_and_drops_the_keys(ledger):
+def test_partiql_shows_keeps_and_drops_the_keys(node, ledger):
     assert "REFERENCES p" in ledger.table("secret").definitions[-1]
     ledger.declare_table("secret", [*ledger.table("secret").definitions, "more INT"])
     assert [each.on_delete for each in ledger.table("secret").sql.foreign_keys] == ["cascade"]
     refusal(lambda: ledger.query("ALTER TABLE secret DROP COLUMN p"))
     refusal(lambda: ledger.put("secret", "1", {"id": 1, "p": 9}))
     ledger.query("ALTER TABLE secret DROP CONSTRAINT secret_p_fkey")
+    ledger.query("ALTER TABLE secret DROP COLUMN p")
+    ledger.query("CREATE TABLE tree (id INT PRIMARY KEY, up INT)")
+    sql(node, ledger, "ALTER TABLE tree ADD FOREIGN KEY (up) REFERENCES tree")
+    refusal(lambda: ledger.query("ALTER TABLE tree DROP PRIMARY KEY"))
+    ledger.query("ALTER TABLE tree DROP CONSTRAINT tree_up_fkey, DROP PRIMARY KEY")
     ledger.query("DELETE FROM p")
     assert len(rows(ledger, "secret")) == 2
 
@@ -128,6 +139,7 @@ def test_a_cascade_needs_the_right_to_write_and_shows_nothing_unreadable(node, l
         ledger.put("secret", "1", {"id": 1, "p": 3})
         conflict = refusal(tx.commit)
         assert conflict.slug == "condition-failed"
+        assert refusal(lambda: own.query("DELETE FROM p WHERE id = 3")).slug == "forbidden"
         truncated = sql(node, ledger, "TRUNCATE p CASCADE", clerk(node, ledger))
         assert truncated.status == 403
         assert "secret" not in repr((error.problem, conflict.problem, truncated.json))
@@ -156,6 +168,17 @@ def test_a_protected_child_refuses_the_action(ledger, rule, table, operation):
     assert refusal(lambda: ledger.query("DELETE FROM p WHERE id = 1")).slug == rule
     ledger.query("DELETE FROM p WHERE id = 2")
     assert (len(rows(ledger, "p")), len(rows(ledger, "secret"))) == (2, 2)
+
+
+def test_signed_deletes_cascade_once_the_protected_children_are_gone(node, ledger):
+    for table in ("p", "secret"):
+        ledger.set_approval_rules(table, [ApprovalRule("delete", 1, (ADA.verifier_key(),))])
+    with BlockingClient(node.url, token=node.admin) as client:
+        signed = client.ledger(ledger.name, signer=ADA)
+        assert refusal(lambda: signed.query("DELETE FROM p WHERE id = 1")).slug == "approval-required"
+        signed.query("DELETE FROM secret")
+        signed.query("DELETE FROM p WHERE id = 1")
+    assert rows(ledger, "notes") == [{"id": 5, "p": None}]
 
 
 def test_a_hold_allows_a_cascade_but_no_move(node, ledger):
