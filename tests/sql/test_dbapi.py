@@ -41,8 +41,6 @@ def test_only_a_commit_writes(cursor, books):
     cursor.execute(INSERT, ("a", 1))
     cursor.connection.rollback()
     key = cursor.execute(INSERT, ("b", 1)).lastrowid
-    with pytest.raises(sql.NotSupportedError):
-        cursor.execute("CREATE TABLE other")
     assert books.query(ACCOUNTS) == []
     cursor.connection.commit()
     assert books.get("postings", key).data["account"] == "b"

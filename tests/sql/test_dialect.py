@@ -1,6 +1,5 @@
 """SQLAlchemy and pandas on a real node, with SQLite as the reference."""
 
-import re
 from datetime import UTC, date, datetime
 from decimal import Decimal
 
@@ -140,18 +139,6 @@ def test_a_frame_is_written_whole_or_not_at_all(few_rows, engine, books):
         large.to_sql("postings", engine, **options)
     assert large.to_sql("postings", engine.execution_options(isolation_level="AUTOCOMMIT"), **options) == 1001
     assert books.query("SELECT COUNT(*) AS n FROM postings") == [{"n": 1001}]
-
-
-@pytest.mark.parametrize(("values", "types"), [(range(1001), None), ([0.5], {"n": sa.Numeric(5, 0)})])
-def test_a_failed_replacement_says_that_the_table_was_dropped(few_rows, engine, books, values, types):
-    pd.DataFrame({"n": [7]}).to_sql("copy", engine, index=False)
-    with pytest.raises((sa.exc.DBAPIError, pd.errors.DatabaseError)) as raised:
-        pd.DataFrame({"n": values}).to_sql("copy", engine, index=False, if_exists="replace", dtype=types)
-    (past,) = re.findall(r'DROP TABLE "copy" has taken effect.*?(AS OF SEQ \d+)', str(raised.value))
-    assert books.query(f"SELECT VALUE n FROM copy {past}") == [7]  # noqa: S608
-    with pytest.raises(sa.exc.DBAPIError) as raised, engine.connect() as connection:
-        connection.execute(sa.text("SELECT * FROM absent"))
-    assert "DROP" not in str(raised.value)
 
 
 def test_a_url_has_nodes_and_a_token():

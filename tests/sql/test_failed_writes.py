@@ -50,7 +50,7 @@ def test_a_failed_write_prevents_the_commit(connection, books, fail):
     assert stored(books) == [7]
 
 
-@pytest.mark.parametrize("statement", ["SELECT * FROM none", "SELCT 1", "SHOW TABLES", "DROP TABLE notes"])
+@pytest.mark.parametrize("statement", ["SELECT * FROM none", "SELCT 1", "SHOW TABLES", "DROP TABLE none"])
 def test_other_failed_statements_do_not(connection, books, statement):
     cursor = connection.cursor().execute(INSERT, [1])
     with pytest.raises(stele.sql.Error):

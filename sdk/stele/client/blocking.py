@@ -114,6 +114,7 @@ class BlockingTransaction(Bridged):
     update = _blocking_write(Transaction.update)
     delete = _blocking_write(Transaction.delete)
     scan = blocking_iterator(Transaction.scan)
+    tables = blocking(Transaction.tables)
     commit = blocking(Transaction.commit)
     abort = blocking(Transaction.abort)
 

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from difflib import get_close_matches
-from itertools import islice, repeat
+from itertools import islice, pairwise, repeat
 from typing import Any, NamedTuple, Self
 
 from stele.client import BlockingClient
@@ -19,8 +19,9 @@ from stele.client.results.table import ResultTable
 from stele.client.transport.credentials import TokenSource
 from stele.query.syntax.tokens import DEFINING, first_word, may_change, spans
 from stele.rules.declaration import Field
-from stele.sql.errors import Error, InterfaceError, NotSupportedError, ProgrammingError, translated
+from stele.sql.errors import DuplicateObject, InterfaceError, NotSupportedError, ProgrammingError, translated
 from stele.sql.transaction import ImplicitTransaction
+from stele.wire.ledgers import TableInfo
 
 Row = tuple[Any, ...]
 
@@ -89,8 +90,8 @@ class Connection:
         self._transaction: ImplicitTransaction | None = None
         self._failed: ImplicitTransaction | None = None
         """The transaction whose commit has failed, until the next statement or rollback."""
-        self._dropped = ""
-        """For errors: the tables that were dropped since the last commit or rollback."""
+        self._is_begun = False
+        """Whether definitions join the transaction even before its first write."""
         self._lock = threading.RLock()
         """Serializes the threads that share this connection. They all use the same transaction."""
         self.ledger = client.ledger(ledger)
@@ -140,12 +141,24 @@ class Connection:
     @autocommit.setter
     def autocommit(self, value: bool) -> None:
         if value != self._autocommit:
-            self._end_reads("autocommit cannot change")
+            if self._transaction is not None and self._transaction.has_writes:
+                raise NotSupportedError(
+                    "autocommit cannot change in a transaction with writes: commit or roll back first"
+                )
+            self._abort()
         self._autocommit = value
 
     def cursor(self) -> Cursor:
         self._check_open()
         return Cursor(self)
+
+    def begin(self) -> None:
+        """Make CREATE, ALTER and DROP part of the transaction, until the next commit or rollback.
+
+        Otherwise they take effect at once, unless the transaction has written. Autocommit ignores this.
+        """
+        self._check_open()
+        self._is_begun = True
 
     def commit(self) -> None:
         """Commit the transaction. It has ended also if this raises an error.
@@ -153,16 +166,16 @@ class Connection:
         A second call right after an error raises that error again, or settles an unknown outcome.
         """
         self._notice_fork()
-        with self._lock, self._naming_drops(), translated():
+        with self._lock, translated():
+            self._is_begun = False
             self._transaction = self._transaction or self._failed
             if (transaction := self._take_transaction()) is not None:
                 self._failed = transaction
                 transaction.commit()
                 self._failed = None
-            self._dropped = ""
 
     def rollback(self) -> None:
-        self._dropped = ""
+        self._is_begun = False
         self._abort()
 
     def _abort(self) -> None:
@@ -194,49 +207,53 @@ class Connection:
             return
         with self._lock:
             try:
-                with self._naming_drops():
-                    yield
+                yield
             except BaseException as error:
                 if not isinstance(statement, str) or _may_mean_write(statement):
                     self._current().note_failed_write(error)
+                elif first_word(statement) == "CREATE" and not isinstance(error, DuplicateObject):
+                    self._fail_replacement(error)
                 raise
 
-    @contextmanager
-    def _naming_drops(self) -> Iterator[None]:
-        """Add to an error what its rollback does not undo. pandas drops a table to replace its rows."""
-        try:
-            yield
-        except Error as error:
-            error._postscript = self._dropped
-            raise
+    def _fail_replacement(self, error: BaseException) -> None:
+        """Prevent the commit of a DROP TABLE. pandas replaces a table so, and commits after errors."""
+        if self._transaction is not None and self._transaction.drops_table:
+            self._transaction.note_failed_write(error)
 
-    def _drop_table(self, statement: str, parameters: Sequence[object]) -> ResultTable:
-        seq = self.ledger.info().size - 1
-        rows = self.ledger.query(statement, *parameters)
-        self._dropped += (
-            f". The earlier {' '.join(statement.split())} has taken effect, and no rollback undoes it: "
-            f"read the table's former rows with AS OF SEQ {seq}"
-        )
-        return ResultTable({}, rows)
+    def _tables(self) -> Sequence[TableInfo]:
+        with self._lock, translated():
+            return (self._transaction or self.ledger).tables()
 
     def _run(self, statement: str, parameters: Sequence[object], *, has_rows: bool) -> ResultTable:
         defines = first_word(statement) in DEFINING
-        if defines:
-            self._end_reads("CREATE, ALTER and DROP cannot run")
+        words = _words(statement) if defines else []
+        is_alone = self._autocommit or (defines and not self._prepare_definition(words))
         timeout_s = None if may_change(statement) else self.query_timeout_s
         with translated(defines=defines):
-            if not defines and not self._autocommit:
-                return self._current().run(statement, parameters, has_rows=has_rows, timeout_s=timeout_s)
-            if not self._autocommit and _words(statement)[:2] == ["DROP", "TABLE"]:
-                return self._drop_table(statement, parameters)
+            if not is_alone:
+                transaction = self._current()
+                found = transaction.run(statement, parameters, has_rows=has_rows, timeout_s=timeout_s)
+                transaction.drops_table |= words[:2] == ["DROP", "TABLE"]
+                return found
             if has_rows:
                 return self.ledger.tabulate(statement, *parameters, timeout_s=timeout_s)
             return ResultTable({}, self.ledger.query(statement, *parameters))
 
-    def _end_reads(self, refusal: str) -> None:
-        if self._transaction is not None and self._transaction.has_writes:
-            raise NotSupportedError(f"{refusal} in a transaction with writes: commit or roll back first")
-        self._abort()
+    def _prepare_definition(self, words: list[str]) -> bool:
+        """End what a definition with these words cannot follow. Returns whether it joins the transaction."""
+        transaction, is_begun = self._transaction, self._is_begun
+        can_join = words[0] != "UNDROP" and ("PROVABLE", "INDEX") not in pairwise(words[:4])
+        if transaction is None or not transaction.has_writes:
+            self._abort()  # Its snapshot may be old, or may have ended.
+            return can_join and is_begun
+        if not can_join:
+            if transaction.writes_documents:
+                raise NotSupportedError(
+                    "UNDROP and CREATE PROVABLE INDEX cannot follow a write: commit or roll back first"
+                )
+            self.commit()
+            self._is_begun = is_begun
+        return can_join
 
     def _take_transaction(self) -> ImplicitTransaction | None:
         self._check_open()

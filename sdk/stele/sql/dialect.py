@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import ssl
+import sys
+from importlib import import_module
 from typing import Any, cast
 
-from sqlalchemy import URL, Connection, event, exc, types
+from sqlalchemy import URL, Connection, Engine, event, exc, types
 from sqlalchemy.engine import interfaces, reflection
 from sqlalchemy.engine.default import DefaultDialect, DefaultExecutionContext
+from sqlalchemy.schema import CreateIndex, CreateTable, DropTable
 from sqlalchemy.sql import functions
 from sqlalchemy.util import asbool
 
@@ -18,7 +21,6 @@ from stele.rules.sql import ForeignKey
 from stele.sql.compiler import DefinitionCompiler, Preparer, StatementCompiler, TypeCompiler
 from stele.sql.dialect_errors import with_both_classes
 from stele.sql.dialect_types import ADAPTED, DateTime, DeclaredDecimal
-from stele.sql.errors import translated
 from stele.wire.ledgers import TableInfo
 
 PORT_DEFAULT = 7400
@@ -35,9 +37,18 @@ _TYPES: dict[str, types.TypeEngine[Any]] = {
 
 
 class _Execution(DefaultExecutionContext):
+    def create_cursor(self) -> interfaces.DBAPICursor:
+        self._begins_implicitly = not self.root_connection.in_transaction()
+        return super().create_cursor()
+
     def pre_exec(self) -> None:
-        """Count the rows of all parts of a large INSERT, not only of the last."""
+        # Count the rows of all parts of a large INSERT, not only of the last.
         self.execution_options = self.execution_options.union({"preserve_rowcount": True})
+        connection = _driver_of(self.root_connection)
+        if self.compiled is not None and isinstance(self.compiled.statement, DropTable):
+            connection.begin()  # pandas replaces a table in whatever transaction it is given.
+        elif self._begins_implicitly:
+            connection._is_begun = False  # A program that has begun no transaction may never commit.
 
 
 def _options_of(key: AnyKey) -> dict[str, Any]:
@@ -110,6 +121,18 @@ class SteleDialect(DefaultDialect):
     def set_isolation_level(self, dbapi_connection: Any, level: interfaces.IsolationLevel) -> None:
         dbapi_connection.autocommit = level == "AUTOCOMMIT"
 
+    def initialize(self, connection: Connection) -> None:
+        super().initialize(connection)
+        if "alembic" in sys.modules:  # It is optional, and slow to import.
+            import_module("stele.sql.dialect_alembic")
+
+    def do_begin(self, dbapi_connection: Any) -> None:
+        dbapi_connection.begin()
+
+    @classmethod
+    def engine_created(cls, engine: Engine) -> None:
+        event.listen(engine, "before_execute", _check_compiles)
+
     def do_ping(self, dbapi_connection: Any) -> bool:
         """Report an open connection as alive without a request: the client reconnects by itself."""
         return not dbapi_connection.closed
@@ -120,9 +143,7 @@ class SteleDialect(DefaultDialect):
     def _tables(self, connection: Connection, schema: str | None, **_: Any) -> dict[str, TableInfo]:
         if schema is not None:
             return {}
-        with translated():
-            tables = cast(stele.sql.Connection, connection.connection.dbapi_connection).ledger.tables()
-        return {each.name: each for each in tables if each.state == "active"}
+        return {each.name: each for each in _driver_of(connection)._tables() if each.state == "active"}
 
     def _table(self, connection: Connection, name: str, schema: str | None, **options: Any) -> TableInfo:
         found = self._tables(connection, schema, **options).get(name)
@@ -203,6 +224,32 @@ class SteleDialect(DefaultDialect):
         return found
 
 
+def _driver_of(connection: Connection) -> stele.sql.Connection:
+    return cast(stele.sql.Connection, connection.connection.dbapi_connection)
+
+
+def _check_compiles(
+    connection: Connection, statement: object, _rows: object, _row: object, _options: object
+) -> None:
+    """Tell the driver of a CREATE that will never reach it."""
+    if isinstance(statement, CreateTable | CreateIndex):
+        try:
+            statement.compile(connection)
+        except exc.CompileError as error:
+            _driver_of(connection)._fail_replacement(error)
+            raise
+
+
+def _note_unsent(context: interfaces.ExceptionContext) -> None:
+    """Tell the driver of a statement whose parameters could not be converted."""
+    connection, error = context.connection, context.original_exception
+    if connection is None or connection.closed or connection.invalidated:
+        return
+    if not isinstance(error, stele.sql.Error):
+        _driver_of(connection)._fail_replacement(error)
+
+
+event.listen(SteleDialect, "handle_error", _note_unsent)
 event.listen(SteleDialect, "handle_error", with_both_classes, retval=True)
 
 

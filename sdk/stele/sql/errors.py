@@ -18,11 +18,6 @@ class Error(Exception):
     def __init__(self, message: str, code: str | None = None) -> None:
         super().__init__(message)
         self.code = code
-        self._postscript = ""
-        """What the connection adds to the message. A transaction raises the same error repeatedly."""
-
-    def __str__(self) -> str:
-        return super().__str__() + self._postscript
 
 
 class InterfaceError(Error):

@@ -8,14 +8,14 @@ read-only queries of the same snapshot.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import cached_property
 
 from stele.client import BlockingLedger, BlockingTransaction, SteleError, TransactionEnded, Unavailable
 from stele.client.results.table import ResultTable
 from stele.query.bind.result_columns import Columns, result_columns
-from stele.query.syntax.tokens import may_change, may_read_past
+from stele.query.syntax.tokens import DEFINING, first_word, may_change, may_read_past
 from stele.rules.declaration import Declaration
 from stele.sql.errors import Error, NotSupportedError, TransactionRollbackError
+from stele.wire.ledgers import TableInfo
 
 
 class ImplicitTransaction:
@@ -31,10 +31,15 @@ class ImplicitTransaction:
         """The error for a write and for the commit, once the transaction can no longer write."""
 
         self.has_writes = False
+        """Whether it has tried to write documents, or to define tables."""
+        self.writes_documents = False
+        self.drops_table = False
+        self._defines = False
+        self._declarations: dict[str, Declaration | None] | None = None
 
     def note_failed_write(self, error: BaseException) -> None:
         """Prevent the commit. pandas commits even after an error, which would keep a part of a frame."""
-        self.has_writes = True
+        self.has_writes = self.writes_documents = True
         if self._refusal is None:
             message = f"a write has failed with {type(error).__name__}: roll back, and repeat the transaction"
             self._refusal = error if isinstance(error, Error) else TransactionRollbackError(message)
@@ -47,6 +52,10 @@ class ImplicitTransaction:
         `timeout_s` applies only after the transaction has fallen back to a read-only snapshot.
         """
         self.has_writes |= may_change(statement)
+        if first_word(statement) in DEFINING:
+            self._defines, self._declarations = True, None
+        else:
+            self.writes_documents |= may_change(statement)
         if self.has_writes and self._refusal is not None:
             raise self._refusal
         self._open = self._open or self._ledger.begin()
@@ -80,11 +89,15 @@ class ImplicitTransaction:
     def _columns(self, statement: str, parameters: Sequence[object]) -> Columns:
         if may_read_past(statement):
             return self._ledger.columns(statement, *parameters)
+        if self._declarations is None:
+            self._declarations = {each.name: each.declaration for each in self.tables()}
         return result_columns(statement, self._declarations)
 
-    @cached_property
-    def _declarations(self) -> dict[str, Declaration | None]:
-        return {each.name: each.declaration for each in self._ledger.tables()}
+    def tables(self) -> Sequence[TableInfo]:
+        """The ledger's tables, with this transaction's definitions."""
+        if self._defines and self._refusal is None and self._open is not None:
+            return self._open.tables()
+        return self._ledger.tables()
 
     def commit(self) -> None:
         if self.has_writes and self._refusal is None and self._open is not None:

@@ -72,7 +72,7 @@ from stele.format.names import check_document_key
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
 from stele.rules.declaration import Declaration
 from stele.wire.documents import TransactionPage
-from stele.wire.ledgers import TableInfo
+from stele.wire.ledgers import TableInfo, TableList
 from stele.wire.transactions import PROPOSED_ID, Begun, Committed, SessionCommitted, transaction_id
 
 T = TypeVar("T")
@@ -533,6 +533,15 @@ class Transaction:
         members = {"statement": statement, **parameter_members(parameters)}
         found = await self._statement(members, lambda answer: answer.decode_exactly(QueryRows))
         return rows_of(found, typed=self._typed)
+
+    async def tables(self) -> list[TableInfo]:
+        """List the tables as this transaction sees them. The ids of its new tables are provisional."""
+        with _Call(self.state, writes=False):
+            async with self._calling:
+                if not self._id:
+                    await self._begin({})
+                request = self._request_to("GET", "/tables", None)
+                return (await self._request(request, _whole)).decode(TableList).tables
 
     async def run_statement(self, members: dict[str, Any], kind: type[T]) -> T:
         """Low-level `query`, for other SQL dialects: send `members` as the request body; return a `kind`."""
