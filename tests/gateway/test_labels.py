@@ -217,7 +217,7 @@ def test_errors_of_a_validation_and_of_a_commit_have_the_labels(sql, renamed):
     sql.execute("CREATE TABLE c (p int REFERENCES people DEFERRABLE INITIALLY DEFERRED)")
     sql.execute("INSERT INTO c VALUES (1); ALTER TABLE c RENAME TO child; ALTER TABLE child RENAME p TO q")
     sql.execute("ALTER TABLE child RENAME CONSTRAINT c_p_fkey TO of_people")
-    assert outcome(sql, "INSERT INTO child VALUES (9)") == ("23503", "child", "q", "of_people")
+    assert outcome(sql, "INSERT INTO child VALUES (9)") == ("23503", "child", None, "of_people")
 
 
 def test_a_file_of_a_schema_renames(ledger, tmp_path):

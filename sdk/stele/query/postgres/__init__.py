@@ -6,6 +6,7 @@
 3. Run: compiler, conflicts, constraints, identity.
 
 - Definitions: definitions, table_draft, columns, checks, default_times, key_names, schema_steps.
+- Renames: relations, renames, stored_renames, labelled. Statements name things by label (stele.rules.labels).
 - Types: types, text_forms, numeric, floats, texts, bytea, times, time_*, zones, intervals, arrays, json*.
 - Functions: functions, operators, aggregates, regex, quoting, session.
 - Mirrored tables: mirrors, mirrored_constants.
