@@ -254,7 +254,8 @@ class DefinitionParser(CheckParser):
             self.need("DELETE", "UPDATE")
             if not (self.take("RESTRICT") or self.take_all("NO", "ACTION")):
                 raise self.here().invalid(
-                    "a referenced table refuses deletes, and keys never change: omit ON"
+                    "a referenced table refuses deletes, and keys never change: omit ON, or add the foreign "
+                    "key in PostgreSQL's dialect"
                 )
         if self.take("DEFERRABLE"):
             self.take_all("INITIALLY", "DEFERRED")
