@@ -143,6 +143,7 @@ def test_a_message_may_have_any_size_but_a_row_may_not(client, monkeypatch):
     assert rows(client.query("SELECT id, n FROM t")) == [(b"1", b"7")]
 
 
+@pytest.mark.extended
 def test_a_copy_is_atomic_unless_it_may_commit_in_parts(connection):
     refused = refusal(connection, lines(1, 10_001))
     assert refused.sqlstate == "54000"

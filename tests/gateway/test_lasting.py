@@ -4,17 +4,18 @@ import socket
 import ssl
 import struct
 from datetime import UTC, datetime, timedelta
-from types import SimpleNamespace
 
 import psycopg
 import pytest
 import trustme
+from msgspec import structs
 from prometheus_client import CollectorRegistry
 
 from stele.cli.connectors.server_tls import ServerTls
 from stele.client import BlockingClient, Invalid, TrustPolicy
 from stele.query.postgres.constraints import Unique
 from stele.query.syntax.declarations import parse_declaration
+from stele.query.syntax.schema import Table
 from tests.gateway.conftest import running_gateway
 from tests.gateway.frontend import Frontend, rows
 from tests.gateway.test_connections import in_thread
@@ -189,6 +190,6 @@ def test_only_a_reader_is_told_the_duplicate_key(start_for_module):
 
 @pytest.mark.parametrize("may_read", [True, False])
 def test_a_violation_has_the_duplicate_value_only_for_a_reader(may_read):
-    table = SimpleNamespace(name="t", declaration=parse_declaration(["mail STRING"]), may_read=may_read)
+    table = structs.replace(Table.new("t", parse_declaration(["mail STRING"])), may_read=may_read)
     violation = Unique("t_mail_key", ("mail",)).violated(table, {"mail": "ann@example.com"})
     assert ("ann@example.com" in violation.duplicate) == may_read

@@ -48,8 +48,8 @@ def values(first, last):
 
 def test_without_the_setting_nothing_is_committed_and_the_refusal_names_it(other):
     for sqlstate, statements in (
-        ("54000", f"{values(1, 1)}; {values(2, FULL + 1)}"),
-        ("54000", values(1, FULL + 1)),
+        ("54000", f"{FILL % (800_000, 1, 3)}; {FILL % (800_000, 4, 6)}"),
+        ("54000", FILL % (800_000, 1, 6)),
     ):
         found, message = failure(other.execute, statements)
         other.execute("ROLLBACK")
@@ -81,7 +81,11 @@ def test_a_rollback_after_a_part_says_what_stays(parts):
     parts.rollback()
 
 
-@pytest.mark.parametrize(("rows", "length"), [(FULL // 2 + 1, 1), (3, 800_000)], ids=["rows", "bytes"])
+@pytest.mark.parametrize(
+    ("rows", "length"),
+    [pytest.param(FULL // 2 + 1, 1, marks=pytest.mark.extended), (3, 800_000)],
+    ids=["rows", "bytes"],
+)
 def test_a_write_that_does_not_fit_begins_the_next_part(parts, other, rows, length):
     parts.execute(FILL, (length, 1, rows))
     assert count(other) == 0
@@ -150,7 +154,12 @@ def test_a_savepoint_neither_undoes_a_part_nor_revives_a_lost_one(parts, other):
 
 
 @pytest.mark.parametrize(
-    "statement", [values(1001, 1001 + FULL), "UPDATE t SET v = repeat('y', 4200)"], ids=["insert", "update"]
+    "statement",
+    [
+        pytest.param(values(1001, 1001 + FULL), marks=pytest.mark.extended),
+        "UPDATE t SET v = repeat('y', 4200)",
+    ],
+    ids=["insert", "update"],
 )
 def test_a_cancellation_stops_a_statement_between_its_parts(database, other, monkeypatch, statement):
     def note_and_cancel(self, written, **options):
@@ -183,10 +192,11 @@ def test_a_cancellation_stops_a_statement_between_its_parts(database, other, mon
 )
 @pytest.mark.extended
 def test_an_upsert_in_parts_refuses_a_key_in_two_spellings(parts, other, key, conflict):
-    upsert = f"{values(1, FULL)}, ({key}, %(v)s) ON CONFLICT {conflict}"
+    rows = ", ".join(f"({n}, repeat('x', 4300))" for n in range(1, PART_ROWS_MAX + 1))
+    upsert = f"INSERT INTO t VALUES {rows}, ({key}, %(v)s) ON CONFLICT {conflict}"  # noqa: S608
     assert (failure(parts.execute, upsert, {"v": "v"})[0], count(other)) == ("21000", 0)
     parts.rollback()
-    assert parts.execute(upsert.replace(key, "0"), {"v": "v"}).rowcount == FULL + 1
+    assert parts.execute(upsert.replace(key, "0"), {"v": "v"}).rowcount == PART_ROWS_MAX + 1
 
 
 def test_the_gateway_reports_its_settings_to_a_pooler(parts):

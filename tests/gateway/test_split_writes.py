@@ -61,6 +61,7 @@ def test_each_row_changes_once_whatever_its_key(both, key):
         both(CONTENTS)
 
 
+@pytest.mark.extended
 def test_an_insert_reads_its_own_table_once(both):
     both("CREATE TABLE t (id int PRIMARY KEY, v text, n numeric, at timestamptz, tags text[], j jsonb)")
     both(f"""INSERT INTO t SELECT n, {WIDE}, n / 3.0, '2026-01-01', '{{"a''b",NULL}}', '[1]'
