@@ -18,7 +18,6 @@ from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
 
-PARTS = "-c stele.commit_in_parts=on"
 FROZEN = "ALTER TABLE t ADD COLUMN frozen boolean DEFAULT false NOT NULL"
 COLUMNS = """SELECT column_name, is_nullable, column_default IS NULL FROM information_schema.columns
     WHERE table_name = 't' ORDER BY ordinal_position"""
@@ -31,7 +30,7 @@ PARENT = """CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES 
 @pytest.fixture
 def connect(database):
     with ExitStack() as stack:
-        yield lambda options=PARTS, dsn=database.dsn: stack.enter_context(
+        yield lambda options="", dsn=database.dsn: stack.enter_context(
             psycopg.connect(dsn, options=options, autocommit=True)
         )
 

@@ -97,6 +97,12 @@ def test_a_write_whose_parts_would_read_each_other_changes_nothing(ours):
         assert outcome(ours, CONTENTS) == before
 
 
+def test_a_column_may_have_the_name_of_its_table(both):
+    both("CREATE TABLE n (id int, v text, n int)")
+    both("INSERT INTO n (id) SELECT id FROM generate_series(1, 30) id")
+    assert both(f"UPDATE n SET n = 1, v = {WIDE} WHERE n IS NULL")[0] == "UPDATE 30"
+
+
 def test_the_refusal_without_the_setting_advises_it(ours):
     ours.execute("CREATE TABLE t (id int PRIMARY KEY, v text); SET stele.commit_in_parts = off")
     insert = f"INSERT INTO t SELECT n, {WIDE} FROM generate_series(1, 30) n"

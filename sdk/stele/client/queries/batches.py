@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from itertools import accumulate, pairwise
+from typing import cast
 
 from stele.client.errors import Invalid, SteleError
+from stele.query.postgres import syntax
 from stele.query.postgres import tokens as postgres
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.scopes import STORED_KEY
+from stele.query.postgres.statement import nodes_of, parse
+from stele.query.postgres.write_parser import Update
 from stele.query.syntax.schema import quoted
-from stele.query.syntax.tokens import tokenize
+from stele.query.syntax.tokens import Token, tokenize
 from stele.query.values.names import words
 
 TOO_LARGE = ("query-too-large", "transaction-too-large", "body-too-large")
@@ -48,6 +52,24 @@ class BatchSize:
             self.rows = min(self.rows + 1 + self.rows // 8, self._rows_max)
 
 
+def _reads_own_table(text: str) -> bool:
+    """Whether an UPDATE or DELETE of PostgreSQL's dialect also has its table in a FROM or USING."""
+    write = cast("Update", parse(text))
+    names = [each.name.text for each in nodes_of(write) if isinstance(each, syntax.Table)]
+    return names.count(write.table.name.text) > 1
+
+
+def _mentions(table: Token, rest: Sequence[Token]) -> bool:
+    """Whether the rest of a PartiQL statement has a name that may mean the table."""
+    return any(
+        each.kind in ("name", "quoted")
+        and each.value.lower() == table.value.lower()
+        and before.word != "."
+        and following.word not in (".", "=")
+        for before, each, following in zip([table, *rest], rest, rest[1:], strict=False)
+    )
+
+
 class KeyedWrite:
     """An UPDATE or DELETE of either dialect that can be restricted to some keys.
 
@@ -74,13 +96,8 @@ class KeyedWrite:
             _, name, *rest = rest
         self.table, self._tokens = name.value, [*tokens[:verb], *rest]
         self.check_lacks((), _OF_JOURNAL)
-        for before, each, following in zip(
-            [name, *self._tokens], self._tokens, self._tokens[1:], strict=False
-        ):
-            is_table = each.kind in ("name", "quoted") and each.value.lower() == name.value.lower()
-            is_field = before.word == "." and not is_postgres  # PostgreSQL has public.t.
-            if is_table and not is_field and following.word not in (".", "="):
-                raise not_in_batches("it reads its own table, which earlier batches would change")
+        if _reads_own_table(text) if is_postgres else _mentions(name, rest):
+            raise not_in_batches("it reads its own table, which earlier batches would change")
         depth, clauses = 0, dict[str, int]()
         for before, each in pairwise([name, *rest]):
             depth += (each.word == "(") - (each.word == ")")
