@@ -3,18 +3,14 @@
 # ruff: noqa: F811, S608
 
 from datetime import UTC, datetime, timedelta
-from functools import partial
 from itertools import count
 
-import psycopg
 import pytest
 
 from node.service.schema import declaring
 from stele.client import Client
 from stele.client.queries.postgres import Statement
-from tests.client.postgres_migrations import differences
 from tests.client.test_postgres_statements import client, cluster, failure, run, sql, sqlstate  # noqa: F401
-from tests.postgres_server import running
 
 pytestmark = pytest.mark.system
 
@@ -93,15 +89,6 @@ async def blocks(ledger):
     """Count the blocks other than seals."""
     found = [await ledger.block(seq) for seq in range((await ledger.info()).size)]
     return sum(each["header"]["kind"] != "seal" for each in found)
-
-
-@pytest.mark.parametrize("rounds", [12, pytest.param(600, marks=pytest.mark.slow)])
-async def test_random_migrations_agree_with_postgres(client, rounds):
-    with running() as server, psycopg.connect(server.dsn, autocommit=True) as connection:
-        found = [each async for each in differences(partial(new_ledger, client), connection, rounds)]
-    assert not found, "\n\n".join(
-        f"{text}\nStele: {ours}\nPostgreSQL: {theirs}" for text, ours, theirs in found
-    )
 
 
 async def test_a_rollback_and_a_failed_statement_undo_definitions(ledger, db):

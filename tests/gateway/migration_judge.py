@@ -3,6 +3,8 @@
 Each statement is made up from PostgreSQL's catalogue, and from few names, so that names are used again.
 """
 
+# ruff: noqa: S608
+
 import itertools
 from collections import Counter
 

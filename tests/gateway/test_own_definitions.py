@@ -1,12 +1,9 @@
 """A definition is an ordinary statement of a transaction, and its connection sees it in the catalogue."""
 
-import random
-
 import psycopg
 import pytest
 from pygwire.messages import Bind, Close, Execute, Flush, Parse, Sync
 
-from tests.client import postgres_migrations
 from tests.gateway.frontend import Frontend, errors
 from tests.gateway.test_split_writes import outcome
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
@@ -56,35 +53,6 @@ def test_the_catalogue_follows_the_transaction_and_only_for_its_connection(both,
             assert outcome(other, CATALOGUE) == before
             both(end)
             assert outcome(other, CATALOGUE) == both(CATALOGUE)
-
-
-SCHEMA = """SELECT c.relname::text, a.attname::text, concat(a.attnotnull, ' ', a.atthasdef) FROM pg_class c
-        JOIN pg_attribute a ON a.attrelid = c.oid AND a.attnum > 0 AND NOT a.attisdropped
-        WHERE c.relnamespace = 2200 AND c.relkind = 'r'
-    UNION ALL SELECT tablename::text, indexname::text, indexdef FROM pg_indexes WHERE schemaname = 'public'
-    UNION ALL SELECT conrelid::regclass::text, conname::text,
-        concat(contype, confrelid::regclass::text, confdeltype)
-        FROM pg_constraint WHERE connamespace = 2200"""
-
-
-@pytest.mark.extended
-@pytest.mark.parametrize("seed", range(3))
-def test_the_catalogue_of_random_migrations_is_that_of_postgres(both, ours, seed):
-    dice = random.Random(seed)
-    for name in postgres_migrations.TABLES[:2]:
-        both(f"CREATE TABLE {name} (id int PRIMARY KEY, x int, y int); INSERT INTO {name} VALUES (1, 1, 1)")  # noqa: S608
-    for _ in range(5):
-        both("BEGIN")
-        for _ in range(12):
-            statement = postgres_migrations.statement(dice)
-            ours.execute("SAVEPOINT trial")
-            found = outcome(ours, statement)
-            ours.execute("ROLLBACK TO trial")
-            if not isinstance(found, str):  # Refusals are judged without the gateway.
-                both(statement)
-                both(SCHEMA)
-        both(dice.choice(["COMMIT", "COMMIT", "ROLLBACK"]))
-        both(SCHEMA)
 
 
 def test_prepared_statements_and_copy_follow_the_definitions(ours):
