@@ -6,22 +6,12 @@ Writes belong to steps, each of which becomes one block. Reads see the writes of
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterator, Mapping
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, TypeVar
 
 from node.ledger.overlays import Overlay, Payloads
-from node.ledger.savepoints import Earlier, Savepoints
+from node.ledger.savepoints import Earlier, Mark, Savepoints
 
 OverlayT = TypeVar("OverlayT", bound=Overlay)
-
-
-class Mark(NamedTuple):
-    """The extent of the buffered writes at a savepoint."""
-
-    tables: int
-    forgotten: int
-    step: int
-    operations: int
-    size_bytes: int
 
 
 class TableWrites:

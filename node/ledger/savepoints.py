@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from node import limits
 
 if TYPE_CHECKING:
-    from node.ledger.buffered_writes import Mark
     from node.ledger.pending import Pending
 
 OF_DEFINITION = limits.SAVEPOINTS_MAX
@@ -23,6 +22,16 @@ _ENTRY_SIZE_BYTES = 200
 
 Earlier = bytes | Literal["unwritten"] | None
 """The state of a document in the buffer: written, untouched, or deleted."""
+
+
+class Mark(NamedTuple):
+    """The extent of the buffered writes at a savepoint."""
+
+    tables: int
+    forgotten: int
+    step: int
+    operations: int
+    size_bytes: int
 
 
 class Totals(NamedTuple):
