@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.ledger.committer import CommandTooLarge
 from node.ledger.dropped_columns import removing_stale_values
-from node.ledger.transaction_size import check_size
+from node.ledger.transaction_size import DECLARED_VALUES_MAX, TOO_MANY_VALUES, check_size
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
 from storage.commands import (
@@ -27,13 +27,6 @@ from storage.commands import (
 from storage.limits import STEPS_MAX
 from storage.store import Store
 
-DECLARED_VALUES_MAX = 300_000
-"""The most JSON values that one command may write to declared tables, counted by commas.
-
-Every replica checks all of these values without a pause.
-"""
-
-TOO_MANY_VALUES = f"a transaction may write {DECLARED_VALUES_MAX} values to declared tables: split it"
 TOO_MANY_STEPS = (
     f"a transaction may have {STEPS_MAX} steps, which are definitions and the groups of writes between "
     "them: split it"

@@ -17,12 +17,11 @@ from typing import Literal, NamedTuple
 
 from node import limits
 from node.ledger.buffered_writes import BufferedWrites
-from node.ledger.converting import DECLARED_VALUES_MAX, TOO_MANY_VALUES
 from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, SurveyedValues
 from node.ledger.pending import Definition, Pending, PendingView, Writes, Written
 from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.savepoints import OF_DEFINITION, OF_STATEMENT, Savepoints, Totals
-from node.ledger.transaction_size import excess_work, work_of_row
+from node.ledger.transaction_size import DECLARED_VALUES_MAX, TOO_MANY_VALUES, excess_work, work_of_row
 from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
 from node.stamps import Stamps
 from stele.format.block import statements_information

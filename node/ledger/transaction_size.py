@@ -30,6 +30,14 @@ from storage.commands import (
 from storage.store import Store
 from storage.versions.legacy import legacy_at
 
+DECLARED_VALUES_MAX = 300_000
+"""The most JSON values that one command may write to declared tables, counted by commas.
+
+Every replica checks all of these values without a pause.
+"""
+
+TOO_MANY_VALUES = f"a transaction may write {DECLARED_VALUES_MAX} values to declared tables: split it"
+
 REVISION_SIZE_BYTES = 222
 """An imported revision without its table, key and document, if its numbers have up to 12 digits."""
 
