@@ -153,6 +153,8 @@ class Run:
     """How many more documents the run may add to new indexes. The rest is built in the background."""
     validated_indexes: set[int] = field(default_factory=set)
     """Unfinished unique indexes, by number, against which the leader has checked the run's writes."""
+    violated_indexes: set[int] = field(default_factory=set)
+    """Unique indexes, by number, whose build has failed on equal values."""
 
 
 @dataclass(slots=True)

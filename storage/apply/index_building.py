@@ -121,6 +121,8 @@ def _add(
             except (IndexValueTooLarge, RuleBroken) as error:
                 return _failed(index, f"document {key!r}: {error}")
             if is_unique and None not in values and (holder := step.holder(index, entry)) not in ("", key):
+                if state.run is not None:
+                    state.run.violated_indexes.add(index.number)
                 fields = ", ".join(index.definition.fields)
                 return _failed(index, f"documents {holder!r} and {key!r} have the same {fields}")
             step.add(index, entry, key)

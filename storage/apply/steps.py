@@ -169,7 +169,7 @@ def _define(
     for index in state.tables[step.table].indexes.values():
         if index.progress is not before.get(index.number):
             if index.progress.state == "failed":
-                return _unfit(step.table, index)
+                return _unfit(run, step.table, index)
             if step.table in command.checked_tables:
                 run.validated_indexes.add(index.number)
     return None
@@ -188,10 +188,10 @@ def _refused(outcome: Outcome) -> Refused | None:
     return outcome if isinstance(outcome, Refused) else None
 
 
-def _unfit(table: str, index: Index) -> StepRefused:
+def _unfit(run: Run, table: str, index: Index) -> StepRefused:
     """The refusal of an index whose build failed. It names no document, which the author may not read."""
     name, fields = index.definition.name, ", ".join(index.definition.fields)
-    if index.has_duplicates:
+    if index.number in run.violated_indexes:
         detail = f"index {name!r} cannot be unique, because documents in {table!r} have the same {fields}"
         return located(Refused("unique-violation", detail), table, name)
     detail = f"index {name!r} cannot hold the {fields} of a document in {table!r}: correct the document first"

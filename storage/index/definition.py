@@ -111,11 +111,6 @@ class Index:
             VALIDATED.detail,
         )
 
-    @property
-    def has_duplicates(self) -> bool:
-        """Whether the build has failed on equal values. The stored text has a fixed format."""
-        return self.progress.state == "failed" and self.progress.detail.startswith("documents ")
-
     def values_of(self, document: Document) -> list[Any]:
         """The document's value of each indexed field; None if it is null or missing.
 
