@@ -8,6 +8,7 @@ compared with the API model. The main invariants are:
 - A scan, an index and a proof give the same rows and warnings.
 - No file of the ledger, of a moved source or of a pruned backup has erased content.
 - A restore from the log archive loses no write, hold or erasure.
+- Migrations with renames, initial values and cascades give the same answers in every copy.
 - Holds and retention keep contents, attachments and contexts.
 - Receipts and errors show nothing of other documents or of holds.
 - Genuine proofs verify, or the error names the likely cause, such as a change of keys.

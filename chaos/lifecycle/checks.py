@@ -15,6 +15,7 @@ from typing import Any
 from chaos.checkers.traces import search_bytes, search_files
 from chaos.lifecycle import steps
 from chaos.lifecycle.alterations import past_types, revision_types
+from chaos.lifecycle.migrating import migrations
 from chaos.lifecycle.nodes import wait_until
 from chaos.lifecycle.state import context_of, has_content
 from chaos.lifecycle.world import FILE_NAMES, KEYS, LEDGER, OPEN_TABLE, OWNERS, Copy, Proof, World
@@ -329,6 +330,7 @@ CHECKS: tuple[Check, ...] = (
     the_past,
     past_types,
     revision_types,
+    migrations,
     access_paths,
     records,
     rules,

@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from chaos.lab.clock import Clock
-from chaos.lifecycle import archiving, checks, expiry, numbering
+from chaos.lifecycle import archiving, checks, expiry, migrating, numbering
 from chaos.lifecycle.alterations import ALTERATIONS, refer
 from chaos.lifecycle.operations import CHORES, OPERATIONS
 from chaos.lifecycle.outcome import Outcome
@@ -40,6 +40,7 @@ def _play(world: World) -> None:
         expiry.set_expiry(world)
         expiry.set_expiry(world)
     numbering.insert(world)
+    migrating.migrate(world)
     world.live.remember()
     for number in range(ROUNDS):
         if is_archived := archiving.is_archived(world.outcome.seed, number):
@@ -50,6 +51,7 @@ def _play(world: World) -> None:
         world.say("check")
         checks.run(world, world.live, checks.CHECKS)
         numbering.insert(world)
+        migrating.migrate(world)
         world.live.remember()
     with suppress(Impossible):
         expiry.resume_expiry(world)

@@ -106,6 +106,8 @@ class State:
     answers: list[Answers] = field(default_factory=list)
     last_number: int = 0
     """The newest that the serial column has given in this copy, or before the copy was made."""
+    migrated_seqs: list[int] = field(default_factory=list)
+    """The last block of each migration that this copy has."""
 
     def documents(self) -> list[tuple[Table, str]]:
         return [(table, key) for table in self.ledger.tables for key in table.documents]
