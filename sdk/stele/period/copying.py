@@ -19,6 +19,8 @@ from stele.journal.importing import wait_for_indexes
 from stele.period.journals import tally_from
 from stele.query.syntax.declarations import definitions_of
 from stele.rules.declaration import Declaration
+from stele.rules.initial_values import with_not_nulls
+from stele.rules.labels import columns_by_label
 from stele.rules.references import with_keys
 from stele.rules.sql import ForeignKey
 
@@ -119,9 +121,20 @@ def _rules(table: TableInfo) -> tuple[Declaration, tuple[ForeignKey, ...]]:
     return table.declaration or Declaration(), () if table.sql is None else table.sql.foreign_keys
 
 
+def _shown(table: TableInfo) -> object:
+    """A table's rules and names, as PostgreSQL's dialect knows them."""
+    declaration, keys = _rules(table)
+    return (
+        table.label,
+        [*columns_by_label(declaration, table.sql)],
+        with_not_nulls(declaration, table.sql),
+        keys,
+    )
+
+
 def _compare(table: TableInfo, copy: TableInfo, source: str, target: BlockingLedger) -> None:
     is_writable = table.write_once_seq is None
-    if _rules(table) != _rules(copy) or is_writable != (copy.write_once_seq is None):
+    if _shown(table) != _shown(copy) or is_writable != (copy.write_once_seq is None):
         # An adopted ledger has documents, and the name of a dropped write-once table cannot be used again.
         if copy.write_once_seq is None and not tally_from(target, 0, until_write=True).writes:
             remedy = f"drop it in {target.name}"
