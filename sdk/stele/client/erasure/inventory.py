@@ -5,7 +5,16 @@ from __future__ import annotations
 import asyncio
 import re
 import sys
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import aclosing
 from itertools import groupby
 from typing import Any, NamedTuple, TypeVar
@@ -49,6 +58,11 @@ _WRAPS_MATCH = (
     'EXISTS (SELECT 1 FROM UNPIVOT doc AS "a batch" WHERE "a batch" IS LIST AND '
     'EXISTS (SELECT 1 FROM "a batch" AS doc WHERE doc IS STRUCT AND (\n{condition}\n)))'
 )
+# The document has the initial values of the columns that it lacks.
+_FILLED_MATCH = (
+    'EXISTS (SELECT 1 FROM (SELECT doc.*, {members} FROM << 1 >> AS "a row") AS doc WHERE (\n{condition}\n))'
+)
+_FILLED_MEMBER = "CASE WHEN doc.{name} IS MISSING THEN ? ELSE MISSING END AS {name}"
 _HAS_PREFIX = """"its key" LIKE ? ESCAPE '!' AND"""
 _IS_LISTED = '"its key" IN ? AND'
 _OF_NO_FIELDS = 'SELECT VALUE 1 FROM << 1 >> AS "a row" WHERE '
@@ -241,6 +255,22 @@ class Inventories:
         wraps = _WRAPS_MATCH.format(condition=condition)
         found = await self.matches(table, wraps, (names, *parameters), read_seq, query, hint=PERMISSIVE)
         return set(found.keys)
+
+    async def filled_matches(
+        self,
+        table: str,
+        condition: str,
+        parameters: Sequence[object],
+        read_seq: int,
+        query: dict[str, str],
+        initials: Mapping[str, object],
+    ) -> set[str]:
+        """The keys of the documents that meet `condition` if `initials` stand in for their missing fields."""
+        names = ['"{}"'.format(each.replace('"', '""')) for each in initials]
+        members = ", ".join([_FILLED_MEMBER.format(name=each) for each in names])
+        filled = _FILLED_MATCH.format(members=members, condition=condition)
+        values = (*initials.values(), *parameters)
+        return set((await self.matches(table, filled, values, read_seq, query, hint=PERMISSIVE)).keys)
 
     async def _matching(self, search: _Search) -> AsyncGenerator[Sequence[Any], None]:
         """Yield the keys and versions that match the search, in batches.

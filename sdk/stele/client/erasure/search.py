@@ -14,6 +14,12 @@ from stele.client.documents.approvals import Approvals
 from stele.client.documents.single import Documents
 from stele.client.erasure.inventory import Inventories, concurrently
 from stele.client.erasure.kept_keys import kept_keys_warning
+from stele.client.erasure.migrated_tables import (
+    check_column_labels,
+    check_initials_ignored,
+    check_table_labels,
+    untested_initials,
+)
 from stele.client.erasure.moved_rows import check_other_keys
 from stele.client.erasure.plans import Place, PlannedDocument, Selection, has_version, system_table
 from stele.client.errors import Forbidden, Gone, Invalid, NotFound, counted
@@ -21,7 +27,7 @@ from stele.client.files.attachments import Attachments
 from stele.client.models import Approval, Key, key_text
 from stele.client.session import LedgerSession
 from stele.client.tables.definitions import Tables
-from stele.client.tables.key_values import meant_keys, primary_key
+from stele.client.tables.key_values import definition_of, meant_keys, primary_key
 from stele.client.tables.retention import Retentions
 from stele.format.erasure import CONTEXT_REASON, version_ranges
 from stele.format.hold import Hold
@@ -145,6 +151,8 @@ class Survey:
         selection = self.selection
         wanted = {each.place for each in known} if selection.only is None else set(selection.only)
         tables = self._chosen() if selection.only is None else []
+        if tables and selection.tables:
+            check_table_labels(selection.tables, await self.search.tables.tables())
         for table in tables:
             if selection.where is None:
                 await self._list(table.id)
@@ -312,6 +320,8 @@ class Survey:
         found = await inventories.matches(
             table, condition, parameters, self.read_seq, query, PLAN_DOCUMENTS_MAX
         )
+        if (defined := await definition_of(self.search.session, table)) is not None:
+            check_column_labels(defined, condition)
         if found.warnings:
             raise Invalid(
                 f"the condition may miss documents of {table}: {'; '.join(found.warnings)}. Name those "
@@ -324,6 +334,11 @@ class Survey:
                 f"the condition misses a record in an array of {min(missed)!r} in {table}. Name that array: "
                 "OR ? IN Records[*].patient erases whole batches, and AND Records IS MISSING keeps them"
             )
+        if defined is not None and (initials := untested_initials(defined, condition)):
+            filled = await inventories.filled_matches(
+                table, condition, parameters, self.read_seq, query, initials
+            )
+            check_initials_ignored(table, initials, filled ^ found.keys.keys())
         may_be_all = count >= WHOLE_TABLE_WARNED_DOCUMENTS and not (prefix or from_seq)
         if may_be_all and await inventories.are_all(table, found.keys, self.read_seq):
             fact = f"the condition matches all {count} documents of {table}"

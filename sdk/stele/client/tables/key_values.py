@@ -21,13 +21,19 @@ _READINGS_MAX = 32
 
 async def primary_key(session: LedgerSession, table: str) -> list[Field]:
     """The fields of a table's primary key, or none. `table` is a name or any id. Raises NotFound."""
+    found = await definition_of(session, table)
+    return [] if found is None else key_fields(found.declaration)
+
+
+async def definition_of(session: LedgerSession, table: str) -> TableInfo | None:
+    """A table's last definition, even if another table has its name now. Raises NotFound."""
     path = session.table_path(table_name(table))
     found = await session.fetch(Request("GET", path), TableInfo)
     while is_table_id(table) and table_number(table) < (created_seq := found.created_seq):
         found = await session.fetch(Request("GET", path, {"as_of_seq": str(created_seq - 1)}), TableInfo)
         if found.created_seq >= created_seq:
-            return []
-    return key_fields(found.declaration)
+            return None
+    return found
 
 
 def key_of_values(fields: Sequence[Field], values: Sequence[object]) -> str:

@@ -1,0 +1,66 @@
+"""Keep an erasure from missing rows that PostgreSQL's dialect shows otherwise than they are stored.
+
+A selection uses stored names and documents, whereas an application knows labels and initial values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+from typing import Any
+
+from stele.client.errors import Invalid
+from stele.query.syntax.tokens import tokenize
+from stele.rules.declaration import folded, quoted
+from stele.rules.initial_values import initials_among
+from stele.rules.labels import columns_by_label
+from stele.rules.values import typed_value
+from stele.wire.ledgers import TableInfo
+
+
+def check_table_labels(named: Collection[str], tables: Iterable[TableInfo]) -> None:
+    """Raise Invalid if one of the `named` tables is the label of a table that is not named."""
+    for each in tables:
+        if each.label in named and each.name not in named and each.id not in named:
+            raise Invalid(
+                f"PostgreSQL's dialect knows table {each.id} as {each.label!r}, but an erasure takes stored "
+                "names: name the tables to search by their ids"
+            )
+
+
+def check_column_labels(table: TableInfo, condition: str) -> None:
+    """Raise Invalid if a condition names a column only by its label."""
+    names = _names_in(condition)
+    for label, field in columns_by_label(table.declaration, table.sql).items():
+        if folded(label) in names and folded(field.name) not in names:
+            raise Invalid(
+                f"the condition may miss documents of {table.id}, which store column {quoted(label)} as "
+                f"{quoted(field.name)}. Name that field in the condition, to select or to exclude the "
+                "documents, or search other tables only"
+            )
+
+
+def untested_initials(table: TableInfo, condition: str) -> dict[str, Any]:
+    """The initial values of the columns that a condition names, but does not test for MISSING."""
+    tokens = [each for each in tokenize(condition) if each.word != "NOT"]
+    tested = {
+        folded(name.value)
+        for name, verb, kind in zip(tokens, tokens[1:], tokens[2:], strict=False)
+        if (verb.word, kind.word) == ("IS", "MISSING")
+    }
+    values = initials_among(table.sql, _names_in(condition) - tested)
+    fields = table.declaration.fields if table.declaration else ()
+    return {each.name: typed_value(each, values[each.name]) for each in fields if each.name in values}
+
+
+def check_initials_ignored(table: str, columns: Iterable[str], differing: Collection[str]) -> None:
+    """Raise Invalid if the columns' initial values would select or exclude the `differing` keys."""
+    if differing:
+        raise Invalid(
+            f"the condition does not see initial values, which decide about {min(differing)!r} in {table}. "
+            f"Test {', '.join(map(quoted, columns))} with IS MISSING or IS NOT MISSING, to select or to "
+            "exclude the documents that were written without them"
+        )
+
+
+def _names_in(condition: str) -> set[str]:
+    return {folded(each.value) for each in tokenize(condition) if each.kind in ("name", "quoted")}
