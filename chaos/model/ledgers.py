@@ -1304,10 +1304,10 @@ def _is_transaction(body: dict[str, Any]) -> bool:
     return (
         body.keys() <= {"operations", "conditions", "read_seq"}
         and isinstance(operations, list)
-        and 1 <= len(operations) <= 1000
+        and 1 <= len(operations) <= 10_000
         and all(map(_is_operation, operations))
         and isinstance(conditions, list)
-        and len(conditions) <= 1000
+        and len(conditions) <= 10_000
         and all(_is_condition(each, "read_seq" in body) for each in conditions)
         and _is_seq(body.get("read_seq", 0))
         and (bool(conditions) or "read_seq" not in body)

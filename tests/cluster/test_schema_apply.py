@@ -14,7 +14,7 @@ SCRIPT = "ALTER TABLE big ADD m INT; UPDATE big SET n = n + 1, m = 7; ALTER TABL
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(("rows", "kills"), [(6_000, 2), pytest.param(100_000, 12, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(("rows", "kills"), [(10_500, 2), pytest.param(100_000, 12, marks=pytest.mark.slow)])
 def test_each_row_changes_once(sound, tmp_path, rows, kills):
     (tmp_path / "1.sql").write_text(SCRIPT)
     name, urls, dice = f"fill-{rows}", ",".join(each.http for each in sound.nodes()), random.Random(rows)

@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 
 from stele.cli.connectors.server_tls import ServerTls
 from stele.client import BlockingClient, Invalid, TrustPolicy
+from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.query.postgres.constraints import Unique
 from stele.query.syntax.declarations import parse_declaration
 from stele.query.syntax.schema import Table
@@ -56,7 +57,7 @@ def test_cosigning_does_not_end_in_silence(connection):
 def test_a_copy_in_parts_has_one_time(connection):
     connection.execute("SET stele.commit_in_parts = on")
     with connection.cursor().copy("COPY t (id) FROM STDIN") as copy:
-        copy.write("".join(f"{n}\n" for n in range(3500)))
+        copy.write("".join(f"{n}\n" for n in range(TRANSACTION_ROWS_MAX + 1)))
     assert connection.execute("SELECT count(DISTINCT at) FROM t").fetchone() == (1,)
     with pytest.raises(psycopg.errors.UniqueViolation) as raised:
         connection.execute("INSERT INTO t VALUES (7)")

@@ -187,13 +187,16 @@ LATE_ROWS = [
     "(VALUES ('2026-07-01 12:00Z'::timestamptz), (NULL)) v (t)",
     "SET TIME ZONE 'Asia/Tokyo'; FETCH ALL c; COMMIT",
 ]
-FULL_PART = ", ".join(f"({n})" for n in range(1000))
-UPSERT = f"INSERT INTO b VALUES {FULL_PART}, (%s) ON CONFLICT (id) DO UPDATE SET v = 1"  # noqa: S608
+PADDING = "repeat('x', 4400)"
+"""With this value, 1,000 rows exceed a transaction."""
+FULL_PART = ", ".join(f"({n}, {PADDING})" for n in range(1000))
+UPSERT = f"INSERT INTO b VALUES {FULL_PART}, (%s, '') ON CONFLICT (id) DO UPDATE SET v = 1"  # noqa: S608
 PARTS = [
-    *("CREATE TABLE a (id int, seen timestamptz)", "CREATE TABLE b (id int PRIMARY KEY, v int)"),
+    "CREATE TABLE a (id int, padding text, seen timestamptz)",
+    "CREATE TABLE b (id int PRIMARY KEY, padding text, v int)",
     "SET client_min_messages = warning; SET stele.commit_in_parts = on",
-    "BEGIN; INSERT INTO a SELECT g, now() FROM generate_series(1, 600) g",
-    "INSERT INTO b SELECT g FROM generate_series(1, 600) g",
+    f"BEGIN; INSERT INTO a SELECT g, {PADDING}, now() FROM generate_series(1, 600) g",  # noqa: S608
+    f"INSERT INTO b SELECT g, {PADDING} FROM generate_series(1, 600) g",  # noqa: S608
     "DELETE FROM a WHERE seen <> now(); CREATE TABLE c (id int)",
     "SELECT count(*) FROM a WHERE seen = now(); END",
     *("DELETE FROM a WHERE seen < now()", UPSERT % 0, "SELECT count(*) FROM b", UPSERT % 1000),

@@ -68,7 +68,7 @@ STANDBY = "n4"
 DAY_S = 86_400
 LOGS, ARCHIVE = "logs", "archive"
 """Two series. This checkout ends the first period of LOGS, and the release that of ARCHIVE."""
-SEATS = 3_000
+SEATS = 10_500
 """More rows than one transaction can change."""
 NOT_FOUND, CONFLICT, KEPT = 3, 4, 8
 STELED = (

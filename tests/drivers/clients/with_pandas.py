@@ -22,3 +22,10 @@ for driver in ("psycopg2", "psycopg"):
         for chunk in pd.read_sql('SELECT * FROM invoices ORDER BY "index"', connection, chunksize=500):
             print(chunk.dtypes.to_dict(), chunk.to_csv())
     print(pd.read_sql_table("invoices", engine).dtypes.to_dict())
+
+    # With the padding, the rows exceed a transaction.
+    options = {"options": "-c stele.commit_in_parts=on"}
+    in_parts = sqlalchemy.create_engine(f"postgresql+{driver}://", connect_args=options)
+    wide = frame[["amount"]].assign(padding="x" * 4_000)
+    print(wide.to_sql("wide", in_parts, if_exists="replace", chunksize=200))
+    print(pd.read_sql("SELECT count(*), sum(amount) FROM wide", in_parts).to_csv())
