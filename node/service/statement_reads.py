@@ -348,10 +348,10 @@ class StatementReads:
 
     def _has_target(self, table: str, key: str) -> bool:
         # The commit checks references again, so a concurrent update of the target is no conflict.
-        target = self.view.get(table, key)
+        target, transaction = self.view.get(table, key), self.transaction
         if target is not None and target.op == "put":
-            return True
-        return bool(self.transaction and self.transaction.get(table, key))
+            return transaction is None or not transaction.reverses(table, key, target.payload)
+        return bool(transaction and transaction.get(table, key))
 
     async def _by_key(self, wanted: ByKey) -> Page:
         if self.transaction is None:
