@@ -147,13 +147,17 @@ class Driver:
                 self.syncs.ended(self._sync_took_s)
                 self.core.synced()
         except BaseException as error:
-            self._on_failed(error)
+            self._fail(error)
             return
         if self.core.wake_at != self._wake_at and not self._stopped:
             self._set_timer(self.core.wake_at)
         if self.core.has_ready:
             self.schedule()
         self._on_done()
+
+    def _fail(self, error: BaseException) -> None:
+        self.stop()  # A pending timer would otherwise start another pass.
+        self._on_failed(error)
 
     def _syncs_at_once(self, size_bytes: int) -> bool:
         """Whether to sync on the event loop: on a fast disk, a thread would take longer."""
@@ -177,7 +181,7 @@ class Driver:
             return
         if error is not None:
             self._syncing = None
-            self._on_failed(error)
+            self._fail(error)
             return
         again, self._scheduled = self._scheduled or bool(self._waiting), False
         self.syncs.ended(self._sync_took_s)
