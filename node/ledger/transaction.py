@@ -19,6 +19,7 @@ from node import limits
 from node.ledger.buffered_writes import BufferedWrites
 from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, SurveyedValues
 from node.ledger.pending import Definition, Pending, PendingView, Writes, Written
+from node.ledger.planned import definition_condition
 from node.ledger.read_set import ReadSet, TransactionTooLarge
 from node.ledger.savepoints import OF_DEFINITION, OF_STATEMENT, Savepoints, Totals
 from node.ledger.transaction_size import DECLARED_VALUES_MAX, TOO_MANY_VALUES, excess_work, work_of_row
@@ -131,7 +132,8 @@ class Transaction:
         """The tables that were searched for referencing rows, although the client may not read them."""
         self.deletes_parents = False
         """Whether the commit deletes rows whose children the leader has looked for (key_actions.py)."""
-        self.first_seq = view.seq
+        self.has_plans = False
+        """Whether a statement was planned, so that the definitions of its tables must not change."""
         self.snapshot = self._view = view
         self._pending = _NO_DEFINITIONS
         self._provisional = 0
@@ -599,11 +601,13 @@ class Transaction:
         by: str,
         stamps: Stamps,
         signed: Mapping[tuple[str, str], tuple[bytes, SignedOperation]] = MappingProxyType({}),
+        newest: View | None = None,
     ) -> Transact:
         """The command that commits the transaction, without its id and time.
 
         `by` is the principal. `signed` has salts and signatures of writes, by table and key. The command is
-        refused (condition-failed, read-too-old) if anything in the read set has changed since.
+        refused (condition-failed, read-too-old) if anything in the read set has changed since, or the
+        definition of a statement's table. Changes up to the view `newest` count only if they affect plans.
         """
         operations, signatures = [], []
         for table, key, payload in self.last_writes():
@@ -616,13 +620,15 @@ class Transaction:
             signatures.append(None)
         salts = [operation.salt for operation in operations]
         information = self._information(len(self._statements), salts)
+        planned = sorted({*self.tables_read, *self._table_ids}) if self.has_plans else ()
+        definitions = [definition_condition(each, self.snapshot, newest) for each in planned]
         return (Steps if self.deletes_parents else Transact)(
             self._view.ledger,
             b"",
             0,
             by,
             tuple(operations),
-            self._reads.conditions(),
+            (*self._reads.conditions(), *definitions),
             self.read_seq,
             idempotency_key=None if self.key is None else self.key.text,
             request_digest=b"" if self.key is None else self.key.digest,

@@ -120,12 +120,9 @@ class KeyActions:
         for table, deleted, payload in transaction.last_writes():
             if payload is None:
                 gone[table].add(deleted)
-        # The snapshot may have advanced past a new key, which the transaction's deletes did not know.
-        defined_seq = transaction.view.table_use(CATALOGUE_TABLE).last_seq
-        is_stale = min(defined_seq, transaction.read_seq) > transaction.first_seq
         for table, parents in gone.items():
             for entry, key in self._acting(table):
-                if (key.deferrable or is_stale) and (not names or key.name in names):
+                if key.deferrable and (not names or key.name in names):
                     await self._paced(self._restrict(entry, key, parents))
         return any(map(self._references.acting, gone))
 

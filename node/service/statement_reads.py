@@ -144,6 +144,8 @@ class StatementReads:
 
         To the statement, other tables do not exist. With `statement`, only those that it may use are yielded.
         """
+        if self.transaction is not None:
+            self.transaction.has_plans = True
         try:
             yield hold_tables(self.view, self.sender.principal, self.transaction, statement)
         finally:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from node.access.roles import Principal
 from node.ledger.pending import PendingView
+from node.ledger.planned import for_statements
 from node.ledger.transaction import Transaction
 from node.query.execution import schemas_of
 from node.query.in_node import with_linked
@@ -18,7 +19,6 @@ from stele.query.syntax.schema import Index, Table
 from stele.query.syntax.tokens import may_read_past
 from stele.query.values.names import fold
 from stele.rules.contexts import SOURCE_TABLE
-from stele.rules.table import TableEntry
 from storage.index.reading import HeldIndex, IndexInfo
 from storage.view import SchemaStamp, TableInfo, View
 
@@ -174,30 +174,12 @@ def _forms(view: View, info: TableInfo) -> _Forms:
     if isinstance(view, PendingView) and info.state == "active":
         pending = [each for each in view.indexes(info.name) if each.state == "pending"]
         indexes += tuple([Index(each.name, each.fields, each.unique, is_pending=True) for each in pending])
-    table = Table(_for_statements(info.entry), indexes, is_beside_source=view.table(SOURCE_TABLE) is not None)
+    table = Table(for_statements(info.entry), indexes, is_beside_source=view.table(SOURCE_TABLE) is not None)
     return _Forms(
         info.created_seq,
         table,
         replace(table, indexes=tuple([replace(each, is_watched=True) for each in indexes])),
         replace(table, indexes=tuple([replace(each, is_watched=True, contents=None) for each in indexes])),
-    )
-
-
-def _for_statements(entry: TableEntry) -> TableEntry:
-    """The entry without the members that no plan uses. They can be large, and each statement would send them.
-
-    The commit enforces holds, retention and approvals, and `Table.indexes` has the indexes that are ready.
-    """
-    return replace(
-        entry,
-        created_seq=None,
-        undropped_seq=None,
-        indexes=(),
-        retention=None,
-        approvals=None,
-        holds=(),
-        released_by=(),
-        released_in=None,
     )
 
 

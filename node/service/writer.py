@@ -467,6 +467,9 @@ class Writer:
             if key is not None and self.store.repeated(ledger, key.text, key.digest) is not None:
                 self.sessions.end_turns(transaction)  # It must not see what its own key has committed.
                 return found
+            is_redefined = newest.table_use(CATALOGUE_TABLE).last_seq > view.seq
+            if is_redefined and (earlier or not transaction.only_reads):
+                return found  # Its earlier reads and writes rely on the definitions of its snapshot.
             if newest.seq == view.seq and turns.needed(waiter, ledger, added) is None:
                 return found
             transaction.restart(newest, before)
@@ -551,7 +554,8 @@ class Writer:
         if transaction.only_reads:
             self.sessions.end(tx)
             return None
-        draft = transaction.draft(principal.name, self.stamps, signed)
+        newest = self.store.view(transaction.view.ledger)
+        draft = transaction.draft(principal.name, self.stamps, signed, newest)
         command = await self.prepare(draft, (tx, self.stamps.now_us()), context=context)
         try:
             outcome = await self.submit_prepared(command, turn=transaction)
@@ -646,14 +650,14 @@ def explained(refused: Refused, command: Transact, transaction: Transaction) -> 
         return replace(
             refused, detail="the rows that may reference a deleted row changed meanwhile: try again"
         )
-    if refused.reason != "condition-failed" or place is None:
+    if refused.reason not in ("condition-failed", "version-mismatch") or place is None:
         return refused
     read = command.conditions[place]
     if read.table == CATALOGUE_TABLE and read.key is not None:
         detail = (
             f"the holds or the definition of table {read.key!r} changed during the transaction: repeat it"
         )
-        return replace(refused, detail=detail)
+        return replace(refused, reason="condition-failed", detail=detail)
     if read.key is not None or read.index is not None or read.prefix or read.low or read.high:
         return refused
     detail = (
