@@ -1,6 +1,6 @@
 """No rename, cascade or run of steps gets around a table's rules or a grant."""
 
-# ruff: noqa: F811
+# ruff: noqa: F811, S608
 
 from itertools import count
 
