@@ -159,3 +159,18 @@ def test_a_member_that_was_away_gets_them_in_a_snapshot(tmp_path):
         assert members.ask(away, "POST", path, json.dumps(body).encode())[1]["rows"] == [["3"], ["4"], ["5"]]
         members.stop_everything()
     assert fsck.check(tmp_path / away).findings == []
+
+
+def test_a_hold_by_a_name_that_two_tables_have_needs_the_id(pair, post):
+    for each in MIGRATIONS[:2]:
+        commit(post, each.statements)
+    meant = pair.old.table("scores").id  # The application knows it as `fans`.
+
+    def hold(table):
+        return stele("hold", "create", pair.name, table, "--reason", "case 17")
+
+    refused = hold("fans")
+    assert refused.code
+    assert meant in refused.err
+    assert hold(meant).code == hold("players").code == 0
+    assert [each.table_id for each in pair.old.retention("scores").holds] == [meant]

@@ -1,4 +1,4 @@
-"""Keep an erasure from missing rows that PostgreSQL's dialect shows otherwise than they are stored.
+"""Keep erasures and holds from missing rows because of labels or initial values.
 
 A selection uses stored names and documents, whereas an application knows labels and initial values.
 """
@@ -22,8 +22,8 @@ def check_table_labels(named: Collection[str], tables: Iterable[TableInfo]) -> N
     for each in tables:
         if each.label in named and each.name not in named and each.id not in named:
             raise Invalid(
-                f"PostgreSQL's dialect knows table {each.id} as {each.label!r}, but an erasure takes stored "
-                "names: name the tables to search by their ids"
+                f"PostgreSQL's dialect knows table {each.id} as {each.label!r}, but holds and erasures "
+                "take stored names: name the table that you mean by its id"
             )
 
 
