@@ -47,6 +47,10 @@ def _play(world: World) -> None:
             archiving.follow(world)
         for _ in range(STEPS_PER_ROUND):
             _take_one(world, ROUND_STEPS)
+        if is_archived:  # The restore must replay a migration. It joins the last step, to keep the draws.
+            migrating.migrate(world)
+            world.live.past.pop()
+            world.live.remember()
         _take_one(world, {archiving.restore_archive: 1} if is_archived else OPERATIONS)
         world.say("check")
         checks.run(world, world.live, checks.CHECKS)
