@@ -57,7 +57,7 @@ async def test_a_writer_who_may_not_read_still_gets_the_declaration():
 
     class WriteOnly:
         async def table(self, table):
-            return SimpleNamespace(declaration=declaration)
+            return SimpleNamespace(declaration=declaration, sql=None)
 
         def scan(self, table, **_):
             raise Forbidden("no role")
