@@ -69,7 +69,7 @@ def test_a_name_that_two_tables_have_is_given_by_id(ledger):
     with pytest.raises(Invalid):
         planned(ledger, "login = 'ann'", tables=["carts"])
     assert planned(ledger, "login = 'ann'", tables=[ledger.table("carts").id]) == ["1"]
-    assert planned(ledger, "login = 'ann'", tables=["carts", "carts_2"]) == ["1", "2"]
+    assert planned(ledger, "login = 'ann'", tables=[ledger.table("carts").id, "carts_2"]) == ["1", "2"]
 
 
 def test_rows_that_a_cascade_has_deleted_are_erased_and_get_no_initial_values(node):
@@ -93,7 +93,8 @@ def test_expiry_takes_rows_out_of_the_indexes_of_initial_values(tmp_path, monkey
     with ServedNode(tmp_path, {"seal_interval_s": 0.05}) as node, BlockingClient(node.url) as client:
         commit(post := poster(node, node.ledger("shop")), MIGRATION)
         commit(post, "ALTER TABLE old_carts ADD n int DEFAULT 1; CREATE UNIQUE INDEX ON old_carts (n)")
-        client.ledger("shop").set_retention("carts", keep_days=0, erase_after_days=1)
+        shop = client.ledger("shop")
+        shop.set_retention(shop.table("carts").id, keep_days=0, erase_after_days=1)
         eventually(lambda: outcome(post, "TABLE old_carts") == "", "the row has expired")
         commit(post, "DELETE FROM users; INSERT INTO old_carts (id) VALUES (2)")
         assert outcome(post, "TABLE carts") == "2 ann"

@@ -152,6 +152,19 @@ class TimedQuery(ViewQuery, kw_only=True, frozen=True):
         return None if self.timeout_s is UNSET else self.timeout_s
 
 
+class TableQuery(LedgerQuery, kw_only=True, frozen=True):
+    table_id: (
+        Annotated[
+            TableId,
+            Meta(
+                description="The id that the table must have (`cars@1`). If another table has the name now, "
+                "the answer is 410 table-dropped. Required if the name is another table's label.",
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
+
+
 def table_of(name: str, table_id: str | UnsetType) -> str:
     """Return `table_id` if the request has one, otherwise `name`.
 

@@ -45,9 +45,10 @@ from node.ledger.chains import CURRENT_LINK
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.service.referencing import revealed
+from node.service.stored_names import label_hint
 from node.telemetry import Metrics
 from stele.format.names import OWN_LEDGERS
-from storage.errors import InvariantBroken, LedgerUnknown, StorageError, StorageFailed
+from storage.errors import InvariantBroken, LedgerUnknown, StorageError, StorageFailed, TableUnknown
 from storage.store import Store
 
 SLOW_CLIENT_S = 1.0
@@ -257,6 +258,10 @@ class Dispatcher:
             names = [repr(each.name) for each in self.store.ledgers() if not each.name.startswith("$")]
             more = " and more" if len(names) > _LEDGERS_NAMED_MAX else ""
             problem.detail += f"; the folder has {', '.join(names[:_LEDGERS_NAMED_MAX]) or 'none'}{more}"
+        if problem.slug == "table-unknown" and call.route.scope != "cluster" and not call.is_postgres:
+            name = error.table if isinstance(error, TableUnknown) else call.named("table")
+            if name and call.names[0] in self.store.machine.ledgers:
+                problem.detail += label_hint(self.store.view(call.names[0]), call.principal, name)
         if call.names:
             problem = revealed(problem, call.principal, call.names[0])
         if problem.slug in ("unauthenticated", "forbidden"):

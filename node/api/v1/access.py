@@ -7,6 +7,7 @@ from typing import Annotated
 import msgspec
 from aiohttp import web
 from msgspec import UNSET, Meta, UnsetType
+from msgspec.structs import replace
 
 from node.access.aws_credentials import AwsCredentials
 from node.access.people import People
@@ -17,13 +18,17 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate, bearer_token
 from node.api.edge.parameters import Query
 from node.api.edge.route import FORWARDED, Call, Routes
-from node.api.v1.schemas import Moment, Name, Strict
+from node.api.v1.schemas import NAME_OR_ID_PATTERN, Moment, Name, Strict
 from node.ledger.reads import Reads
 from node.problems import Problem
+from node.service.stored_names import label_hint, labelled_table, stored_name
 from stele.format.api_token import HASH_PATTERN, key_id_of, token_hash
 from stele.format.errors import InvalidTime
+from stele.format.names import as_stored, table_name
 from stele.format.times import datetime_of, format_time, parse_time
 from stele.wire.access import FIRST_ROLES, AwsKey, GrantInfo, GrantList, TokenInfo, TokenList, Whoami
+from storage.store import Store
+from storage.view import View
 
 ROUTES = Routes("access", "/v1/access")
 
@@ -35,7 +40,17 @@ class ScopeQuery(Query, kw_only=True, frozen=True):
         Annotated[Name, Meta(description="The ledger that the role is for. Default: the cluster.")]
         | UnsetType
     ) = UNSET
-    table: Annotated[Name, Meta(description="The table that the role is for.")] | UnsetType = UNSET
+    table: (
+        Annotated[
+            str,
+            Meta(
+                pattern=NAME_OR_ID_PATTERN,
+                description="The stored name of the table that the role is for. If that is also a label, "
+                "give the table's id, or `NAME@0` for the stored name of any table.",
+            ),
+        ]
+        | UnsetType
+    ) = UNSET
 
 
 class NewToken(Strict, kw_only=True, frozen=True):
@@ -166,7 +181,9 @@ async def list_grants(call: Call, registry: Registry, reads: Reads) -> WholeAnsw
     permission="grant",
     problems=("access-refused",),
 )
-async def put_grant(call: Call, query: ScopeQuery, registry: Registry) -> WholeAnswer[GrantInfo]:
+async def put_grant(
+    call: Call, query: ScopeQuery, registry: Registry, store: Store
+) -> WholeAnswer[GrantInfo]:
     """Grant a role on the cluster, on a ledger or on a table.
 
     The ledger or table need not exist yet. A grant belongs to the name, and stays until it is revoked, even
@@ -177,6 +194,8 @@ async def put_grant(call: Call, query: ScopeQuery, registry: Registry) -> WholeA
     if grant.role == "backup" and grant.ledger is not None:
         detail = "a backup copies all ledgers: grant the role backup on the cluster, without a ledger"
         raise Problem("invalid-parameter", detail, field="ledger")
+    if (view := _view_to_check(store, query)) is not None:
+        _check_table(call, view, str(query.table))
     is_new = await registry.add_grant(grant, call.principal.name)
     return answer_struct(_grant(grant.principal, grant), status=201 if is_new else 200)
 
@@ -188,9 +207,14 @@ async def put_grant(call: Call, query: ScopeQuery, registry: Registry) -> WholeA
     permission="grant",
     problems=("grant-unknown", "access-refused"),
 )
-async def delete_grant(call: Call, query: ScopeQuery, registry: Registry) -> web.Response:
+async def delete_grant(call: Call, query: ScopeQuery, registry: Registry, store: Store) -> web.Response:
     """Revoke a grant. The scope must be the same as when it was granted."""
     grant = _requested_grant(call, query)
+    if (view := _view_to_check(store, query)) is not None:
+        other = labelled_table(view, str(query.table))
+        # Only a role that remains on the other table makes a revocation misleading.
+        if other is not None and replace(grant, table=other.name).key in registry.grants():
+            _check_table(call, view, str(query.table))
     if not await registry.remove_grant(grant, call.principal.name):
         raise Problem("grant-unknown", f"there is no such grant: {grant.key}")
     return web.Response(status=204)
@@ -201,9 +225,25 @@ def _requested_grant(call: Call, query: ScopeQuery) -> GrantDocument:
     principal, role = call.names
     if query.ledger is UNSET and query.table is not UNSET:
         raise Problem("invalid-parameter", "a table needs its ledger", field="ledger")
+    scope = query if query.table is UNSET else replace(query, table=table_name(query.table))
     return msgspec.convert(
-        {"principal": principal, "role": role, **msgspec.to_builtins(query)}, type=GrantDocument
+        {"principal": principal, "role": role, **msgspec.to_builtins(scope)}, type=GrantDocument
     )
+
+
+def _view_to_check(store: Store, query: ScopeQuery) -> View | None:
+    """The ledger of a grant on a table, if it exists and the name may be a mistake."""
+    if query.ledger is UNSET or query.table is UNSET or query.table == as_stored(query.table):
+        return None
+    return None if store.ledger(query.ledger) is None else store.view(query.ledger)
+
+
+def _check_table(call: Call, view: View, table: str) -> None:
+    """Raise as `stored_name`, and for a label. Any other name may be that of a future table."""
+    stored_name(view, call.principal, table)
+    if view.table(table) is None and (found := labelled_table(view, table)) and found.state == "active":
+        hint = label_hint(view, call.principal, table)
+        raise Problem("table-unknown", f"there is no table {table!r}{hint}")
 
 
 def _by_age(grants: list[GrantInfo]) -> tuple[list[GrantInfo], list[GrantInfo] | None]:

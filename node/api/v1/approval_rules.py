@@ -8,10 +8,11 @@ from msgspec import UNSET, Meta, UnsetType
 
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
-from node.api.edge.parameters import LedgerQuery, ReadQuery
+from node.api.edge.parameters import ReadQuery, TableQuery, table_of
 from node.api.edge.route import Call, Routes
 from node.api.edge.sender import origin_of
 from node.api.v1 import schemas
+from node.service.stored_names import stored_name
 from node.service.views import Views
 from node.service.writer import Writer
 from stele.format.limits import SIGNATURES_PER_WRITE_MAX, VERIFIER_KEY_LENGTH_MAX
@@ -71,7 +72,7 @@ async def get_approval_rules(call: Call, query: ReadQuery, views: Views) -> Whol
     problems=("rule-refused", "approval-required", "condition-failed"),
 )
 async def put_approval_rules(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: TableQuery, bodies: Bodies, writer: Writer
 ) -> WholeAnswer[RulesAnswer]:
     """Replace the approval rules of a table.
 
@@ -80,6 +81,7 @@ async def put_approval_rules(
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, RulesBody)
+    stored_name(writer.store.view(ledger), call.principal, table_of(table, query.table_id))
     origin = origin_of(call, query, writer)
     rules = tuple([ApprovalRule(each.operation, each.required, each.approvers) for each in wanted.rules])
     signed = None if isinstance(wanted.signed, UnsetType) else wanted.signed.signed()

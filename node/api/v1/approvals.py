@@ -22,10 +22,11 @@ from node.api.v1.approval_rules import Rules, Since, replaced
 from node.api.v1.approval_views import PERMISSIONS, described, limited_to, may_see, obstacle
 from node.problems import Problem
 from node.service.former_keys import check_former_keys
+from node.service.stored_names import stored_name
 from node.service.views import Views
 from node.service.writer import Writer
 from stele.format.errors import InvalidName
-from stele.format.names import check_document_key
+from stele.format.names import check_document_key, table_name
 from stele.format.signed_write import ApprovalRule
 from stele.wire.approvals import Approval, ApprovalList
 from stele.wire.transactions import ApprovalState
@@ -66,6 +67,7 @@ class DeleteWanted(_Wanted, kw_only=True, frozen=True, tag_field="op", tag="dele
 
 
 class EraseWanted(_Wanted, kw_only=True, frozen=True, tag_field="op", tag="erase"):
+    table: Annotated[str, Meta(pattern=schemas.NAME_OR_ID_PATTERN, description="A table's name or id.")]
     key: schemas.Key
     versions: (
         Annotated[list[schemas.Count], Meta(min_length=1, max_length=limits.ERASURE_VERSIONS_MAX)]
@@ -161,7 +163,8 @@ def _command(
     except InvalidName as error:
         raise Problem("invalid-field", str(error), field="wanted.key") from error
     if isinstance(wanted, EraseWanted):
-        require(call.principal, "erase", ledger, table)
+        require(call.principal, "erase", ledger, table_name(table))
+        table = stored_name(writer.store.view(ledger), call.principal, table)
         versions = None if isinstance(wanted.versions, str) else tuple(wanted.versions)
         return Erase(ledger, table, wanted.key, versions, wanted.reason, tx, at, by, ignores_deletions=True)
     require(call.principal, "write", ledger, table)

@@ -21,6 +21,7 @@ from node.api.v1.schemas import ErasureBody
 from node.config import Config
 from node.problems import Problem
 from node.service.former_keys import check_former_keys
+from node.service.stored_names import check_unambiguous
 from node.service.views import Views
 from node.service.writer import Writer, committed, refusal
 from node.upkeep.archiver import ARCHIVER, Archiver
@@ -219,6 +220,7 @@ async def erase_revisions(
         check_document_key(wanted.key)
     except InvalidName as error:
         raise Problem("invalid-name", str(error), field="key") from error
+    check_unambiguous(writer.store.view(ledger), call.principal, wanted.table)
     repeat_key = idempotency_key(call)
     tx, at = stamp(call, writer)
     command = Erase(

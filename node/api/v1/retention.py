@@ -8,11 +8,12 @@ from msgspec import UNSET, Meta, UnsetType
 
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
-from node.api.edge.parameters import AnyTableId, LedgerQuery, ReadQuery, table_of
+from node.api.edge.parameters import AnyTableId, LedgerQuery, ReadQuery, TableQuery, table_of
 from node.api.edge.route import Call, Routes
 from node.api.edge.sender import origin_of
 from node.api.v1 import schemas
 from node.problems import Problem
+from node.service.stored_names import check_unambiguous, stored_name
 from node.service.views import Views
 from node.service.writer import Writer
 from stele.format.errors import InvalidName
@@ -88,7 +89,7 @@ async def get_retention(call: Call, query: RulesQuery, views: Views) -> WholeAns
     problems=("erasure-not-allowed", "rule-refused", "approval-required"),
 )
 async def put_retention(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: TableQuery, bodies: Bodies, writer: Writer
 ) -> WholeAnswer[wire.TableRules]:
     """Set the retention rule of a table.
 
@@ -96,6 +97,7 @@ async def put_retention(
     """
     ledger, table = call.names
     wanted, _ = await bodies.parse(call, RetentionBody)
+    stored_name(writer.store.view(ledger), call.principal, table_of(table, query.table_id))
     origin = origin_of(call, query, writer)
     after, keeps_expiry = wanted.erase_after_days, False
     if isinstance(after, UnsetType):
@@ -132,6 +134,7 @@ async def post_hold(call: Call, query: HoldQuery, bodies: Bodies, writer: Writer
             VerifierKey.parse(each)
     except VerificationError as error:
         raise Problem("invalid-field", f"release_keys: {error}", field="release_keys") from error
+    check_unambiguous(writer.store.view(ledger), call.principal, table_of(table, query.table_id))
     origin = origin_of(call, query, writer)
     table_id = "" if query.table_id is UNSET else query.table_id
     place = PlaceHoldById if table_id else PlaceHold

@@ -49,6 +49,7 @@ ReadSeq = Annotated[
     Meta(ge=0, le=NUMBER_MAX, description="The block as of which this was read; a transaction's `read_seq`."),
 ]
 Name = Annotated[str, Meta(pattern="^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}$")]
+NAME_OR_ID_PATTERN = "^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}(@(0|[1-9][0-9]{0,15}))?$"
 LedgerName = Annotated[str, Meta(pattern="^([A-Za-z0-9_][A-Za-z0-9_-]{0,127}|[$](system|access))$")]
 # The part of the key rule that JSON Schema can express: no control characters, slashes or surrogates.
 Key = Annotated[
@@ -430,7 +431,7 @@ class ErasureBody(Strict, kw_only=True, frozen=True):
     table: Annotated[
         str,
         Meta(
-            pattern="^[A-Za-z0-9_][A-Za-z0-9_-]{0,127}(@(0|[1-9][0-9]{0,15}))?$",
+            pattern=NAME_OR_ID_PATTERN,
             description="A table's name or id. Use the id for a dropped table whose name is in use again.",
         ),
     ]

@@ -6,7 +6,7 @@ import asyncio
 from itertools import islice
 from typing import Annotated
 
-from msgspec import UNSET, Meta, UnsetType
+from msgspec import UNSET, Meta
 from msgspec.structs import replace
 
 from node import limits
@@ -14,7 +14,7 @@ from node.access.roles import require
 from node.api.edge.answers import WholeAnswer, answer_struct
 from node.api.edge.bodies import Bodies
 from node.api.edge.gate import Gate
-from node.api.edge.parameters import LedgerQuery, Limit, TableId, ViewQuery
+from node.api.edge.parameters import LedgerQuery, Limit, TableQuery, ViewQuery
 from node.api.edge.route import IMPORT, Call, Routes
 from node.api.edge.sender import HttpSender
 from node.api.v1 import schemas
@@ -25,6 +25,7 @@ from node.service.schema.changes import SchemaChanges
 from node.service.schema.declaring import CHECK_TIMEOUT_S, with_fitting_defaults
 from node.service.schema.steps import Alter
 from node.service.statement_reads import tables_of
+from node.service.stored_names import check_unambiguous
 from node.service.views import Views
 from node.service.writer import Writer
 from stele.query.errors import QueryError
@@ -57,17 +58,8 @@ class TablesQuery(ViewQuery, kw_only=True, frozen=True):
     limit: Limit = limits.PAGE_LIMIT_MAX
 
 
-class DropQuery(LedgerQuery, kw_only=True, frozen=True):
-    table_id: (
-        Annotated[
-            TableId,
-            Meta(
-                description="The id that the table must have (`cars@1`). If another table has the name now, "
-                "the answer is 410 table-dropped.",
-            ),
-        ]
-        | UnsetType
-    ) = UNSET
+class DescriptionQuery(ViewQuery, kw_only=True, frozen=True):
+    unambiguous: Annotated[bool, Meta(description="Refuse a name that is another table's label.")] = False
 
 
 @ROUTES(
@@ -234,10 +226,12 @@ async def list_tables(call: Call, query: TablesQuery, views: Views) -> WholeAnsw
 
 
 @ROUTES("GET", "/{table}", "The table.", permission="verify", problems=("ledger-importing",))
-async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[wire.TableInfo]:
+async def get_table(call: Call, query: DescriptionQuery, views: Views) -> WholeAnswer[wire.TableInfo]:
     """Get a table and its indexes."""
     _, name = call.names
     view = await views.view(call.reading(query))
+    if query.unambiguous:
+        check_unambiguous(view, call.principal, name)
     return answer_struct(described_table(call, view, _table(view, name), view.seq))
 
 
@@ -250,7 +244,7 @@ async def get_table(call: Call, query: ViewQuery, views: Views) -> WholeAnswer[w
     problems=("approval-required", "rule-refused"),
 )
 async def delete_table(
-    call: Call, query: DropQuery, changes: SchemaChanges, gate: Gate
+    call: Call, query: TableQuery, changes: SchemaChanges, gate: Gate
 ) -> WholeAnswer[wire.TableInfo]:
     """Drop a table. Its history stays readable."""
     ledger, name = call.names

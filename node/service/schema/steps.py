@@ -17,6 +17,7 @@ from node.problems import Problem
 from node.service.referencing import check_targets, resolved
 from node.service.schema.declaring import Checks, Declaring
 from node.service.sender import Sender
+from node.service.stored_names import check_unambiguous
 from node.service.writer import Origin, Writer, creation, index_creation, refusal, same_index
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name, make_table_id
@@ -119,6 +120,8 @@ class Defining:
         known = self.transaction.view.table(change.table)
         if change.is_optional and (known is None or known.state == "dropped"):
             return
+        if not self.is_postgres:
+            check_unambiguous(self.transaction.view, self.sender.principal, table_id or change.table)
         if known is not None and table_id not in ("", known.id):
             raise TableDropped(change.table, replaced=True)
         info = self._active(change.table)

@@ -203,6 +203,7 @@ class Ledger:
     _request_index = delegate(Tables.request_index)
     _bulk_target = delegate(Transactions.bulk_target)
     _hold_gap = delegate(Retentions.hold_gap)
+    _unambiguous_table = delegate(Tables.unambiguous)
     _is_reader = delegate(Journal.is_reader)
     _inventory = delegate(Inventories.inventory)
     _first_erasure_seq = delegate(Inventories.first_erasure_seq)

@@ -102,6 +102,11 @@ def table_name(table: str) -> str:
     return table.partition("@")[0]
 
 
+def as_stored(table: str) -> str:
+    """The scope of a grant on a table's stored name, even if that name is also a label."""
+    return f"{table_name(table)}@0"
+
+
 def table_number(table_id: str) -> int:
     """The number of the block that created a table. Raises ValueError."""
     return int(table_id.rpartition("@")[2])

@@ -15,6 +15,7 @@ from stele.client import (
     TableInfo,
 )
 from stele.common.observer import Observer
+from stele.format.names import as_stored
 from stele.journal.importing import wait_for_indexes
 from stele.period.journals import tally_from
 from stele.query.syntax.declarations import definitions_of
@@ -92,7 +93,9 @@ def copy_grants(client: BlockingClient, source: str, target: str, observer: Obse
     copied = {(grant.principal, grant.role, grant.table) for grant in grants if grant.ledger == source}
     for grant in grants:
         if grant.ledger == source:
-            client.add_grant(grant.principal, grant.role, ledger=target, table=grant.table)
+            client.add_grant(
+                grant.principal, grant.role, ledger=target, table=grant.table and as_stored(grant.table)
+            )
         elif grant.ledger == target and (grant.principal, grant.role, grant.table) not in copied:
             # An interrupted run may have copied it before it was revoked.
             observer.warn(f"warning: {grant.principal} is {grant.role} on {target}, but not on {source}")
@@ -100,7 +103,7 @@ def copy_grants(client: BlockingClient, source: str, target: str, observer: Obse
     left = {(grant.principal, grant.role, grant.table) for grant in client.grants() if grant.ledger == source}
     for principal, role, table in copied - left:
         with suppress(NotFound):
-            client.remove_grant(principal, role, ledger=target, table=table)
+            client.remove_grant(principal, role, ledger=target, table=table and as_stored(table))
 
 
 def _active_tables(ledger: BlockingLedger) -> list[TableInfo]:
@@ -160,14 +163,14 @@ def _copy_retention(
     if rules.erase_after_days is None and present.erase_after_days is None and days <= (keep_days or 0):
         return
     if (days, rules.erase_after_days) != (present.keep_days or 0, present.erase_after_days):
-        target.set_retention(table, keep_days=days, erase_after_days=rules.erase_after_days)
+        target.set_retention(present.table_id, keep_days=days, erase_after_days=rules.erase_after_days)
 
 
 def _copy_approval_rules(source: BlockingLedger, target: BlockingLedger, table: str) -> None:
     rules = source.approval_rules(table, verify=False).rules
-    if rules and not target.approval_rules(table, verify=False).rules:
+    if rules and not (present := target.approval_rules(table, verify=False)).rules:
         with suppress(ConditionFailed):  # Another run has set them.
-            target.set_approval_rules(table, rules, since=None)
+            target.set_approval_rules(present.table_id, rules, since=None)
     if target.approval_rules(table, verify=False).rules != rules:
         raise Conflict(
             f"table {table!r} of {target.name} has other approval rules than that of {source.name}, which "

@@ -69,7 +69,7 @@ class Plan:
                 text = f"raise the retention of {table.name!r} from {rules.keep_days or 0} to {days} days"
                 if period.end is not None:
                     text += f", which keeps the period until {(self.now + timedelta(days=days)).date()}"
-                yield Change(text, partial(ledger.set_retention, table.name, keep_days=days))
+                yield Change(text, partial(ledger.set_retention, table.id, keep_days=days))
 
     def _has_outlived(self, period: Period, ledger: BlockingLedger, days: int) -> bool:
         """Whether the period's end and last write are both at least `days` old.

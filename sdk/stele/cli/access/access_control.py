@@ -37,7 +37,7 @@ TokenFile = Annotated[
         help="A file for the token, which only its owner can read. By default standard output.",
     ),
 ]
-OnTable = Annotated[str | None, Parameter(help="Only on this table of the ledger.")]
+OnTable = Annotated[str | None, Parameter(help="Only on this table of the ledger: its stored name or id.")]
 
 
 @token_app.command(name="create")

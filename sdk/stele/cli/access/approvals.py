@@ -20,6 +20,7 @@ from stele.cli.terminal.confirmation import read_shown
 from stele.client import Approval, ApprovalRule, BlockingLedger, NotFound
 from stele.client.models import ApprovalRules
 from stele.format.errors import InvalidSignedWrite
+from stele.format.names import table_name
 from stele.format.signed_write import ED25519, Guarded, SignerKey
 from stele.format.wording import plural
 
@@ -119,11 +120,11 @@ def _change_rules(
 ) -> None:
     with session.open() as client:
         reached = client.ledger(ledger)
-        present = reached.approval_rules(table)
+        present = reached.approval_rules(table_name(table))
         rules = [*(each for each in present.rules if each.operation not in operations), *changed]
         waiting = reached.set_approval_rules(table, rules, since=present.since)
         if waiting is None:
-            found = reached.approval_rules(table)
+            found = reached.approval_rules(table_name(table))
             if found.rules and found.since == present.since:
                 complain(
                     f"nothing changed: the table has these rules since block {found.since}. If they were "

@@ -15,7 +15,6 @@ from stele.cli.series import holds as series_holds
 from stele.cli.series.option import OfSeries, hinting_at_series
 from stele.cli.terminal.confirmation import is_agreed, read_shown
 from stele.client import BlockingLedger, Hold
-from stele.client.erasure.migrated_tables import check_table_labels
 from stele.common.outputs import output_file
 from stele.format.names import table_name
 from stele.format.wording import plural
@@ -71,7 +70,6 @@ def create_hold(
         if series:
             return series_holds.create(client, ledger, table, terms, session.printer(), future=future)
         with hinting_at_series(client, ledger):
-            check_table_labels([table], client.ledger(ledger).tables())
             hold = client.ledger(ledger).place_hold(
                 table, **terms, future=future, warn=lambda text: complain(f"warning: {text}")
             )

@@ -64,7 +64,7 @@ def set_retention(
             keeps = keep_days if keep_days > (present.keep_days or 0) else None
             expires = after if isinstance(after, int) and after < (present.erase_after_days or inf) else None
             if (keeps, expires) != (None, None) and not is_agreed(
-                _effects(reached, table, keeps, expires),
+                _effects(reached, table_name(table), keeps, expires),
                 "Set this retention?",
                 otherwise="give --yes to set the retention without confirmation",
             ):

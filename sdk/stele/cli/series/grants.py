@@ -7,6 +7,7 @@ import re
 from stele.cli.process.exits import Exit, UsageError, complain
 from stele.cli.series.option import Periods
 from stele.client import BlockingClient, NotFound
+from stele.format.names import as_stored, is_table_id, table_name
 from stele.period.names import LIST_SUFFIX, RECORDS_TABLE, list_name, periods_among
 from stele.wire.access import GrantInfo, Role
 
@@ -28,7 +29,11 @@ def add(
 ) -> tuple[list[GrantInfo], Exit]:
     """Grant a role on each ledger of series `name`, and read access to the series' list of ledgers."""
     periods = Periods(client, name)
-    grants = [client.add_grant(principal, role, ledger=each, table=table) for each in periods.names]
+    if table and is_table_id(table):  # Each period has another id.
+        table = as_stored(table)
+    # The newest period comes first, because it has the latest labels, for which a name may be refused.
+    newest_first = sorted(periods.names, reverse=True)
+    grants = [client.add_grant(principal, role, ledger=each, table=table) for each in newest_first][::-1]
     # A rotation may have copied the grants to a period that is not in the list yet.
     for info in periods_among(name, client.ledgers()):
         if info.name > max(periods.series.periods):
@@ -45,20 +50,21 @@ def remove(client: BlockingClient, name: str, principal: str, role: Role, table:
     If the principal has no role left on those ledgers, also revoke its read access to the ledger that lists
     them, NAME-periods.
     """
-    removed = 0
+    removed, stored = 0, table and table_name(table)
     for _ in range(2):  # The second pass finds what a rotation has copied during the first.
         own = [
             each for each in client.grants() if each.principal == principal and series_of(each.ledger) == name
         ]
         on_periods = [each for each in own if each.ledger != list_name(name)]
-        found = [each for each in on_periods if (each.role, each.table) == (role, table)]
+        found = [each for each in on_periods if (each.role, each.table) == (role, stored)]
         roles_left = {each.role for each in on_periods if each not in found}
         unneeded = [] if roles_left else [GrantInfo(principal, "reader", list_name(name), RECORDS_TABLE)]
         if role == "auditor" and role not in roles_left:
             unneeded.append(GrantInfo(principal, role, list_name(name)))
         found += [each for each in own if each in unneeded]
         for each in sorted(found, key=lambda each: each.ledger or "", reverse=True):
-            client.remove_grant(principal, each.role, ledger=each.ledger, table=each.table)
+            scope = as_stored(table) if table and is_table_id(table) and each.table == stored else each.table
+            client.remove_grant(principal, each.role, ledger=each.ledger, table=scope)
         removed += len(found)
     if not removed:
         raise NotFound(f"{principal} is not {role} with this scope on any period of {name}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 from stele.cli.process.exits import Exit, UsageError, complain
@@ -26,6 +27,10 @@ def create(
     """
     SeriesList(client, name).read()
     ledgers = [client.ledger(info.name) for info in reversed(periods_among(name, client.ledgers()))]
+    for ledger in ledgers:
+        with suppress(NotFound):
+            blocking(Ledger._unambiguous_table)(ledger, table)
+    table = table_name(table)
     if not any(table == table_name(each) for ledger in ledgers for each in table_ids(ledger)):
         raise NotFound(f"no period of {name} has a table with the name {table!r}")
     listed, terms = client.ledger(list_name(name)), terms | {"reason": list_reason(table, terms["reason"])}

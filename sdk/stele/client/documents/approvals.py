@@ -14,7 +14,7 @@ from stele.client.documents.signed_writes import SignedWrites, canonical
 from stele.client.encoding import encode_json
 from stele.client.errors import Conflict, Invalid, SteleError, VerificationFailed
 from stele.client.models import Approval, ApprovalList, ApprovalRules, Delete, Json, Key, Put, RevisionPage
-from stele.client.session import LedgerSession
+from stele.client.session import LedgerSession, name_and_id
 from stele.client.times import time_text
 from stele.client.transport.http import Request, path_segment
 from stele.common.observer import Warn, log_warning
@@ -88,8 +88,13 @@ class Approvals:
         VerificationFailed, Conflict, NotFound.
         """
         wanted = {"rules": rules, **({} if isinstance(since, UnsetType) else {"since": since})}
+        table, query = name_and_id(table)
         request = Request(
-            "PUT", self._session.table_path(table) + "/approval-rules", body=encode_json(wanted), once=True
+            "PUT",
+            self._session.table_path(table) + "/approval-rules",
+            query,
+            body=encode_json(wanted),
+            once=True,
         )
         try:
             await self._session.fetch(request, ApprovalRules)

@@ -1,4 +1,4 @@
-"""Keep erasures and holds from missing rows because of labels or initial values.
+"""Keep erasures from missing rows because of labels or initial values.
 
 A selection uses stored names and documents, whereas an application knows labels and initial values.
 """
@@ -15,16 +15,6 @@ from stele.rules.initial_values import initials_among
 from stele.rules.labels import columns_by_label
 from stele.rules.values import typed_value
 from stele.wire.ledgers import TableInfo
-
-
-def check_table_labels(named: Collection[str], tables: Iterable[TableInfo]) -> None:
-    """Raise Invalid if one of the `named` tables is the label of a table that is not named."""
-    for each in tables:
-        if each.label in named and each.name not in named and each.id not in named:
-            raise Invalid(
-                f"PostgreSQL's dialect knows table {each.id} as {each.label!r}, but holds and erasures "
-                "take stored names: name the table that you mean by its id"
-            )
 
 
 def check_column_labels(table: TableInfo, condition: str) -> None:

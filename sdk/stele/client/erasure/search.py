@@ -17,7 +17,6 @@ from stele.client.erasure.kept_keys import kept_keys_warning
 from stele.client.erasure.migrated_tables import (
     check_column_labels,
     check_initials_ignored,
-    check_table_labels,
     untested_initials,
 )
 from stele.client.erasure.moved_rows import check_other_keys
@@ -112,7 +111,7 @@ class ErasureSearch:
 
     async def is_write_once(self, table: str) -> bool:
         # The name of a write-once table is never reused, so a former table is not write-once.
-        found = await self.tables.table(table_name(table))
+        found = await self.tables.unambiguous(table)
         return found.write_once_seq is not None and table in (found.name, found.id)
 
 
@@ -150,9 +149,9 @@ class Survey:
         """
         selection = self.selection
         wanted = {each.place for each in known} if selection.only is None else set(selection.only)
+        for name in selection.tables:
+            await self.search.tables.unambiguous(name)
         tables = self._chosen() if selection.only is None else []
-        if tables and selection.tables:
-            check_table_labels(selection.tables, await self.search.tables.tables())
         for table in tables:
             if selection.where is None:
                 await self._list(table.id)

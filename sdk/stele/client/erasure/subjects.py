@@ -218,7 +218,7 @@ class Subjects:
         except InvalidName as error:
             raise Invalid(str(error)) from error
         warnings = await self._check_ledger()
-        info = await self._tables.table(table_name(table))
+        info = await self._tables.unambiguous(table)
         table = table if is_table_id(table) else info.id
         stored = frozenset(each.version for each in await self._inventories.stored(table, key, info.read_seq))
         wanted = stored if versions == "all" else frozenset(versions)

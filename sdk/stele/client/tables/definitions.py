@@ -14,6 +14,7 @@ from stele.client.limits import INDEX_POLL_S, INDEX_STALL_S_MAX, QUERY_TIMEOUT_S
 from stele.client.results.rows import warn
 from stele.client.session import LedgerSession
 from stele.client.transport.http import Request
+from stele.format.names import is_table_id, table_name
 from stele.wire.ledgers import IndexInfo, IndexList, QueryStatistics, TableInfo, TableList, Usage
 
 
@@ -90,6 +91,12 @@ class Tables:
         """One table. Raises NotFound."""
         return await self._session.fetch(Request("GET", self._session.table_path(table)), TableInfo)
 
+    async def unambiguous(self, table: str) -> TableInfo:
+        """The table that has a name, or an id's name. Raises NotFound, and Invalid for another's label."""
+        query = None if is_table_id(table) else {"unambiguous": "true"}
+        request = Request("GET", self._session.table_path(table_name(table)), query)
+        return await self._session.fetch(request, TableInfo)
+
     async def tables(self) -> list[TableInfo]:
         """List all tables, including dropped tables whose names have not been reused.
 
@@ -113,11 +120,12 @@ class Tables:
     async def drop_table(self, table: str) -> TableInfo:
         """Drop a table. It takes no more reads or writes; its history remains readable.
 
-        A new table that took the name meanwhile is not dropped. Raises NotFound, and Gone for a table that
-        was already dropped.
+        `table` is its name or id. A new table that took the name meanwhile is not dropped. Raises NotFound,
+        Invalid for a name that is another table's label, and Gone for a table that was already dropped.
         """
-        found = await self.table(table)
-        request = Request("DELETE", self._session.table_path(table), {"table_id": found.id})
+        found = await self.unambiguous(table)
+        query = {"table_id": table if is_table_id(table) else found.id}
+        request = Request("DELETE", self._session.table_path(found.name), query)
         try:
             return await self._session.fetch(request, TableInfo)
         except Gone as error:

@@ -85,12 +85,13 @@ class Retentions:
         if not isinstance(erase_after_days, UnsetType):
             wanted["erase_after_days"] = erase_after_days
         body = encode_json(wanted)
+        table, query = name_and_id(table)
         if self._session.trust is not None and isinstance(erase_after_days, UnsetType):
             # The request omits this number, so the proof below must show that it has not changed.
             present = (await self._reads.proved_entry(table)).retention
             wanted["erase_after_days"] = None if present is None else present.erase_after_days
         answer = await self._session.call(
-            Request("PUT", self._session.table_path(table) + "/retention", body=body, once=True)
+            Request("PUT", self._session.table_path(table) + "/retention", query, body=body, once=True)
         )
         rules = answer.decode(TableRules)
         if self._session.trust is not None:
