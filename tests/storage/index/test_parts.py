@@ -10,7 +10,7 @@ from stele.format.canonical import canonicalize
 from stele.format.index_keys import encode, encode_all
 from stele.rules.declaration import Declaration, Field
 from stele.rules.index_layout import Document
-from stele.rules.table import IndexDefinition
+from stele.rules.table import IndexDefinition, TableEntry
 from storage import limits
 from storage.commands import Command
 from storage.index.definition import Index, Progress
@@ -43,7 +43,7 @@ def test_columns_have_the_values_and_the_survey_of_whole_documents(
             for _ in range(2)
         )
         for each in (whole, partial):
-            each.declare(declared if is_declared else None)
+            each.declare(TableEntry(TABLE, "active", declaration=declared if is_declared else None))
         expected = [encode(whole.values_of(Document(each))) for each in payloads]
         columns = partial.columns_of(payloads)
         assert encode_all(columns, 1_000) == expected
