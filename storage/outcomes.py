@@ -148,6 +148,11 @@ class StepRefused(Refused, array_like=True, frozen=True, tag="step-refused"):
     table: str = ""
     constraint: str = ""
 
+    def stored(self) -> Refused:
+        """The refusal without the step and its names, for which the store's format has no place."""
+        common = self.reason, self.detail, self.condition, self.current_version
+        return Violated(*common, self.field, self.rule) if self.field or self.rule else Refused(*common)
+
 
 def located(refused: Refused, table: str, constraint: str = "") -> StepRefused:
     """A step's refusal with the names of its table and constraint, unless it has them already."""

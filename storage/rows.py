@@ -19,7 +19,7 @@ from stele.format.limits import HASH_SIZE_BYTES
 from stele.format.merkle import leaf_hash
 from stele.format.times import format_time
 from stele.wire.ledgers import Move
-from storage.outcomes import Committed, Refused, StepRefused, Violated
+from storage.outcomes import Committed, Refused, Violated
 
 U64 = struct.Struct(">Q")
 ROOT_SIZE_BYTES = 32
@@ -520,4 +520,4 @@ _decode_block = msgspec.msgpack.Decoder(StoredBlock).decode
 decode_erasure = msgspec.msgpack.Decoder(ErasureRow).decode
 decode_deletion = msgspec.msgpack.Decoder(DeletionRow).decode
 decode_first_answer = msgspec.msgpack.Decoder(FirstAnswer).decode
-decode_unwritten = msgspec.msgpack.Decoder(Committed | Refused | Violated | StepRefused).decode
+decode_unwritten = msgspec.msgpack.Decoder(Committed | Refused | Violated).decode

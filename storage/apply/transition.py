@@ -21,7 +21,7 @@ from storage.errors import InvariantBroken
 from storage.index.step import IndexStep
 from storage.journal.erased_counts import ErasedTally
 from storage.ledger_state import LedgerState, TableState, idempotency_key_of
-from storage.outcomes import Committed, Refused
+from storage.outcomes import Committed, Refused, StepRefused
 from storage.versions.legacy import legacy_at
 
 _LINE_MAX = 1 << 63
@@ -459,6 +459,8 @@ class Transition:
             outcome, Committed
         ):  # The lines of a bulk load take up to 100 KiB, and no client reads them.
             outcome = msgspec.structs.replace(outcome, missing=(), forbidden=())
+        elif isinstance(outcome, StepRefused):
+            outcome = outcome.stored()
         if state.refusals_to - state.refusals_from >= limits.REFUSALS_KEPT_PER_LEDGER:
             self._forget_oldest_refusal(state)
         self.put(keys.refusal_ring(number, state.refusals_to), tx)
