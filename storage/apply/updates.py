@@ -45,7 +45,8 @@ def evaluated(
             if transition.updated_size_bytes_left < 0:
                 return _OVERLOADED
             try:
-                after = updated(table.entry.declaration, before, decode_change(operation.payload))
+                change = decode_change(operation.payload)
+                after = updated(table.entry.declaration, before, change, table.entry.sql)
             except ConstraintViolated as error:
                 return Violated(error.code, str(error.within(*place)), field=error.field, rule=error.rule)
             operation = Operation("put", operation.table, operation.key, after, operation.salt)

@@ -210,18 +210,23 @@ def test_a_column_with_an_initial_value_stays_in_a_table_that_becomes_write_once
         sql("ALTER TABLE t DROP c")
 
 
-def test_a_fill_that_an_earlier_gateway_has_begun_can_be_finished(sql):
-    for each in (
-        *FILLED,
-        "ALTER TABLE t ADD c int, ADD CONSTRAINT stele_filling_a_1 CHECK (c IS NULL OR true)",
-    ):
-        sql(each)
-    sql("ALTER TABLE t ALTER c SET DEFAULT 5")
-    with pytest.raises(psycopg.errors.DuplicateColumn, match="UPDATE t SET c = DEFAULT WHERE c IS NULL"):
-        sql("ALTER TABLE t ADD IF NOT EXISTS c int NOT NULL DEFAULT 5")
-    sql("UPDATE t SET c = DEFAULT WHERE c IS NULL")
-    sql("ALTER TABLE t ALTER c SET NOT NULL, DROP CONSTRAINT stele_filling_a_1")
-    assert sql("SELECT DISTINCT c FROM t").fetchall() == [(5,)]
+def test_an_update_of_an_initial_value_says_how_to_store_it(sql, ledger):
+    sql("CREATE TABLE p (id int PRIMARY KEY); INSERT INTO p VALUES (1)")
+    sql("""ALTER TABLE p ADD balance int DEFAULT 100, ADD more jsonb DEFAULT '{"a": 1}'""")
+    updates = (
+        lambda: ledger.update("p", "1", add={"balance": 5}),
+        lambda: ledger.transact(lambda tx: tx.update("p", "1", add={"balance": 5})),
+        lambda: ledger.update("p", "1", set={"more.b": 2}),
+        lambda: ledger.query("UPDATE p SET balance = balance + 5"),
+        lambda: ledger.query("UPDATE p AS x SET x.balance = x.balance + 5"),
+    )
+    for update in updates:
+        with pytest.raises(SteleError, match="SET column = column"):
+            update()
+    sql("UPDATE p SET balance = balance, more = more")
+    for update in updates:
+        update()
+    assert sql("SELECT balance, more FROM p").fetchall() == [(120, {"a": 1, "b": 2})]
 
 
 def test_comments_follow_their_objects(judged):

@@ -453,7 +453,7 @@ async def patch_session_document(
         await call.log_reads()
         info = transaction.view.table(table)
         try:
-            payload = updated(None if info is None else info.declaration, before.payload, change)
+            payload = updated(info and info.declaration, before.payload, change, info and info.entry.sql)
         except ConstraintViolated as error:
             detail = str(error.within(table, key))
             raise Problem("constraint-violation", detail, field=error.field, rule=error.rule) from error

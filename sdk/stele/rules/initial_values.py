@@ -18,6 +18,8 @@ from stele.rules.documents import DECLARATIONS_CACHED
 from stele.rules.errors import RuleBroken
 from stele.rules.sql import Sql
 
+STORE_INITIAL = "store that value first, with UPDATE table SET column = column in PostgreSQL's dialect"
+
 
 @lru_cache(DECLARATIONS_CACHED)
 def initial_values(sql: Sql | None) -> Mapping[str, Any]:

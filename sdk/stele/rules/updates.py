@@ -6,7 +6,7 @@ Every replica evaluates it, so the result must be the same in every release. Not
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from decimal import MAX_EMAX, MIN_EMIN, Context, Decimal, Inexact, InvalidOperation
 from operator import itemgetter
 from typing import Any
@@ -19,6 +19,8 @@ from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, INTEGER_MAX
 from stele.rules.declaration import ION, PRECISION_MAX, Declaration, Field, quoted
 from stele.rules.documents import Document, rules_of
 from stele.rules.errors import ConstraintViolated
+from stele.rules.initial_values import STORE_INITIAL, initial_values
+from stele.rules.sql import Sql
 from stele.rules.values import kind_of, number_in
 
 Path = tuple[str, ...]
@@ -63,13 +65,15 @@ def fault_of(change: Change) -> str | None:
     return None
 
 
-def updated(declaration: Declaration | None, payload: bytes, change: Change) -> bytes:
+def updated(declaration: Declaration | None, payload: bytes, change: Change, sql: Sql | None = None) -> bytes:
     """Apply remove, set and add operations to a JSON document, and return the JSON to store.
 
     The caller must validate `change` first (`fault_of`), and check the result against the declaration.
     Raises ConstraintViolated.
     """
     document = _decode(payload)
+    if sql is not None:
+        _check_stored(initial_values(sql).keys() - document.keys(), change)
     for path in change.remove:
         if (holder := _holder(document, path, "remove")) is not None:
             _ion_entries(document, path, "remove").pop(path[-1], None)
@@ -91,6 +95,16 @@ def updated(declaration: Declaration | None, payload: bytes, change: Change) -> 
     if len(found) > DOCUMENT_SIZE_BYTES_MAX:
         raise ConstraintViolated("", "set", f"the result has more than {DOCUMENT_SIZE_BYTES_MAX} bytes")
     return found
+
+
+def _check_stored(unstored: Set[str], change: Change) -> None:
+    """Refuse to add to an initial value, or to change a part of it, because the document lacks it."""
+    used = [(path, "add") for path, _ in change.add]
+    used += [(path, "set") for path, _ in change.set if path[1:]]
+    used += [(path, "remove") for path in change.remove if path[1:]]
+    for path, rule in used:
+        if path[0] in unstored:
+            raise _violation(path[:1], rule, f"has only its initial value: {STORE_INITIAL}")
 
 
 def _holder(document: Document, path: Path, rule: str) -> Document | None:

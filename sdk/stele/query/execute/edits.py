@@ -35,6 +35,9 @@ from stele.query.values.model import MISSING, Exact, Value, kind_of, plain
 from stele.query.values.names import fold
 from stele.query.values.order import order_key
 from stele.query.values.timestamps import Timestamp
+from stele.rules.initial_values import STORE_INITIAL
+
+_IF_INITIAL = f". But if the field is a column with an initial value, {STORE_INITIAL}"
 
 _Edit = Step
 """A function (document, current row) -> edited document."""
@@ -203,6 +206,7 @@ class Editor:
                 error = EvaluationFailed(
                     "the value to set is missing: a field of the right side does not exist, or has a wrong "
                     "type. Leave such documents out with WHERE, or give COALESCE(…, NULL)"
+                    + (_IF_INITIAL if self.binder.declarations else "")
                 )
                 raise self._compiler.placed(error, self._missing_part(node.value, scope, row), scope, row)
             return self._changed(document, places, row, node, lambda _: new)

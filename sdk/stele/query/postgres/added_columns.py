@@ -9,8 +9,6 @@ from msgspec.structs import replace
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.schema_steps import Run, columns_of
-from stele.query.postgres.sqlstates import Invalid
-from stele.query.postgres.syntax import Identifier
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tree import Call, Literal_, outermost
 from stele.rules.declaration import Declaration, Field
@@ -20,8 +18,6 @@ UNEVALUATED = "null"
 """Stands for an initial value in a plan, which does not know the time of its run. No table accepts it."""
 
 _VOLATILE = "gen_random_uuid"
-_FILLING = "stele_filling_"
-"""Begins the name of the check that a gateway of release 0.8.0 left on columns that it did not finish."""
 
 
 def gives_value(column: Field) -> bool:
@@ -55,16 +51,3 @@ def before_rewrite(declared: Declaration, before: Declaration, columns: Iterable
 def rewrite(table: Table, sql: Sql, columns: Iterable[Field]) -> Run:
     assignments = [f"{quote_ident(sql.column_label(each.name))} = DEFAULT" for each in columns]
     return Run(table.name, f"UPDATE {quote_ident(table.label)} SET {', '.join(assignments)}")  # noqa: S608
-
-
-def check_filled(table: Table, name: Identifier) -> None:
-    """Raise Invalid if a statement adds a column again whose fill was interrupted."""
-    for check in (table.declaration or Declaration()).checks:
-        if check.name.startswith(_FILLING) and name.text in columns_of(check.condition):
-            own, column = quote_ident(table.label), quote_ident(name.text)
-            message = (
-                f'column "{name.text}" exists, but not all rows have its default. Instead of this statement, '  # noqa: S608
-                f"run UPDATE {own} SET {column} = DEFAULT WHERE {column} IS NULL, then SET NOT NULL if "
-                f"needed, and ALTER TABLE {own} DROP CONSTRAINT {check.name}"
-            )
-            raise Invalid("42701", message, name.at)

@@ -8,7 +8,6 @@ from functools import partial
 from msgspec.structs import replace
 
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.added_columns import check_filled
 from stele.query.postgres.advice import SEQUENCES
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.comments import comment
@@ -243,7 +242,6 @@ class DefinitionParser(IdentityParser):
                 return
             self.take("COLUMN")
             is_optional, name = self.take_all("IF", "NOT", "EXISTS"), self.name()
-            check_filled(draft.table, name)
             if is_optional and draft.has(name):
                 self._ignore_column(draft, name)
             else:
