@@ -410,7 +410,7 @@ class SignedLoad(Load, array_like=True, frozen=True, tag="signed-load"):
 
 
 class StartCounter(msgspec.Struct, array_like=True, frozen=True, tag="start-counter"):
-    """A step that gives a new serial column its counter, with `next` as the first free number.
+    """A step that gives a serial column its counter, with `next` as the first free number.
 
     The counter's key has the table's id, which the leader does not know if the same run creates the table.
     """
@@ -419,6 +419,8 @@ class StartCounter(msgspec.Struct, array_like=True, frozen=True, tag="start-coun
     column: str
     next: int
     salt: bytes
+    replaces: bool = False
+    """Whether it restarts a counter. Otherwise the column must not have a counter yet."""
 
 
 Step = (
@@ -428,13 +430,10 @@ Step = (
     | DeclareTable
     | AlterTable
     | DropTable
-    | UndropTable
-    | UndropWithIndexes
     | CreateIndex
     | CreateProvableIndex
     | DropIndex
     | Transact
-    | Updating
     | StartCounter
 )
 

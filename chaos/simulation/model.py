@@ -480,7 +480,7 @@ class Model:
             ledger.has_counters_table = True
             self._next_block(ledger, ())
         counters = ledger.tables[step.table].counters
-        if step.column in counters:
+        if step.column in counters and not step.replaces:
             return Answer("condition-failed")
         counters.add(step.column)
         return self._next_block(ledger, ())

@@ -26,10 +26,9 @@ from storage.commands import (
     Step,
     Steps,
     Transact,
-    UndropTable,
 )
 
-_Definition = CreateTable | DeclareTable | DropTable | UndropTable | CreateIndex | DropIndex
+_Definition = CreateTable | DeclareTable | DropTable | CreateIndex | DropIndex
 _SQL = None, Sql(comment="first"), Sql(comment="second")
 _REQUESTS_MAX = 8
 
@@ -71,7 +70,7 @@ def _combined(run: Steps, commands: Sequence[Command]) -> Steps:
     """Add the commands that can be steps. Their conditions and validations become those of the run."""
     changed: set[str] = set()
     for each in commands:
-        if isinstance(each, Transact):
+        if type(each) is Transact:
             changed |= {operation.table for operation in each.operations}
             if each.conditions and not run.conditions:
                 run = replace(run, conditions=each.conditions, read_seq=each.read_seq)
@@ -92,6 +91,6 @@ def _varied(step: Step, present: dict[str, Sql | None], rng: random.Random) -> l
     if isinstance(step, DeclareTable):
         return [AlterTable(**asdict(step), sql=rng.choice(_SQL), replaced_sql=present.get(step.table))]
     if isinstance(step, CreateDeclaredTable):
-        counter = StartCounter(step.table, "n", 1, step.salt)
+        counter = StartCounter(step.table, "n", 1, step.salt, replaces=rng.random() < 0.5)
         return [CreateSqlTable(**asdict(step), sql=rng.choice(_SQL)), *[counter] * rng.choice((0, 1, 1, 2))]
     return [step]

@@ -51,8 +51,10 @@ class Pending:
     tables: Mapping[str, TableState] = field(default_factory=dict)
     """The tables that the steps change. A new table has a provisional number beyond the snapshot."""
     indexes: Mapping[tuple[str, str], Validation | None] = field(default_factory=dict)
-    """The indexes that the commit builds or rebuilds, by table and name. A unique one has its validation."""
+    """The indexes that the commit builds or rebuilds, by table and name, with their validations."""
     validated: tuple[Validated, ...] = ()
+    restarts: Mapping[tuple[str, str], int] = field(default_factory=dict)
+    """Identifies the last restart of each counter that was restarted, by table id and column."""
 
     def with_index(self, table: str, name: str, validation: Validation | None) -> Pending:
         return replace(self, indexes={**self.indexes, (table, name): validation})
@@ -124,7 +126,7 @@ class PendingView(View):
         size_bytes_max: int = limits.SCAN_SIZE_BYTES_MAX,
     ) -> IndexPage:
         """As `View.index_range`. A pending index must be unique, and `wanted` must fix all of its fields."""
-        if (validation := self._pending.indexes.get((table, index))) is None:
+        if (validation := self._pending.indexes.get((table, index))) is None or not validation.is_unique:
             return super().index_range(table, index, wanted, limit, size_bytes_max)
         layout = self.index_layout(table, index)
         found = filter(None, [self.get(table, key) for key in validation.holders(wanted.low)])

@@ -15,6 +15,8 @@ from operator import attrgetter
 from types import MappingProxyType
 from typing import Literal, NamedTuple
 
+from msgspec import structs
+
 from node import limits
 from node.ledger.buffered_writes import BufferedWrites
 from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, SurveyedValues
@@ -28,14 +30,15 @@ from node.stamps import Stamps
 from stele.format.block import statements_information
 from stele.format.index_keys import end_of
 from stele.format.limits import TRANSACTION_ROWS_ASSURED
+from stele.format.names import table_name
 from stele.query.values.key_ranges import KeyRange
 from stele.rules.conversion import stored_payload
-from stele.rules.declaration import Declaration
+from stele.rules.declaration import Declaration, identities_of
 from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
 from stele.rules.table import IndexDefinition
 from stele.rules.writes import check_revision
-from storage.commands import Operation, SignedOperation, Steps, Transact, encode_command
+from storage.commands import Operation, SignedOperation, StartCounter, Steps, Transact, encode_command
 from storage.errors import TableDropped, TableUnknown
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
@@ -86,6 +89,14 @@ class IndexedPage(NamedTuple):
     after: bytes | None
 
 
+class CounterPlace(NamedTuple):
+    """A serial column's counter since one of its restarts in a transaction. `restart` is 0 before any."""
+
+    table_id: str
+    column: str
+    restart: int
+
+
 class Key(NamedTuple):
     """The idempotency key of a transaction.
 
@@ -124,8 +135,11 @@ class Transaction:
         """The number that the client gave its last request, if it numbers them."""
         self.postgres_now_us: int | None = None
         """The value of now() in PostgreSQL's dialect: the time of the transaction's first such statement."""
-        self.numbers: dict[tuple[str, str], int] = {}
-        """The next values of the serial columns of new tables, by provisional table id and column."""
+        self.numbers: dict[CounterPlace, int] = {}
+        """The next values of the counters that the commit stores: of new tables, and restarted ones.
+
+        A rollback leaves them as they are, but may return to the place from before a restart.
+        """
         self.deferrals: Mapping[str, bool] = {}
         """What SET CONSTRAINTS has chosen: whether a key is deferred, by its name, or by "" for all."""
         self.hidden_tables: set[str] = set()
@@ -169,8 +183,8 @@ class Transaction:
 
     @property
     def only_reads(self) -> bool:
-        """Whether it has no writes and no definitions, and so needs no commit."""
-        return self._writes.operations == 0 and not self._pending.steps
+        """Whether it has no writes, definitions or restarts of counters, and so needs no commit."""
+        return self._writes.operations == 0 and not (self._pending.steps or self._pending.restarts)
 
     @property
     def only_defines(self) -> bool:
@@ -236,6 +250,32 @@ class Transaction:
         self.pending = replace(self._pending, steps=self._pending.steps[:-1])
         self._size_bytes -= len(encode_command(last))
         return last
+
+    def counter_place(self, table: str, column: str) -> CounterPlace | None:
+        """The key of a counter in `numbers`; None if the transaction uses the stored counter."""
+        table_id = self._view.id_of(table)
+        restart = self._pending.restarts.get((table_id, column), 0)
+        return CounterPlace(table_id, column, restart) if restart or self.is_new(table) else None
+
+    def restart_counter(self, table: str, column: str, number: int) -> None:
+        """Give a serial column a counter of the transaction's own, whose next value is `number`."""
+        table_id, restart = self._view.id_of(table), self.provisional_seq()
+        self.pending = replace(
+            self._pending, restarts={**self._pending.restarts, (table_id, column): restart}
+        )
+        self.numbers[CounterPlace(table_id, column, restart)] = number
+
+    def counter_steps(self, stamps: Stamps) -> list[StartCounter]:
+        """The steps that store the transaction's own counters."""
+        found = []
+        for place, number in self.numbers.items():
+            table, column = table_name(place.table_id), place.column
+            info = self._view.table(table)
+            if info is None or info.state != "active" or place != self.counter_place(table, column):
+                continue
+            if column in identities_of(info.declaration):
+                found.append(StartCounter(table, column, number, stamps.salt(), not self.is_new(table)))
+        return found
 
     def copy_writes(self, tables: Collection[str]) -> Written:
         return {each: dict(payloads) for each in tables if (payloads := self._writes.payloads(each))}
@@ -622,7 +662,8 @@ class Transaction:
         information = self._information(len(self._statements), salts)
         planned = sorted({*self.tables_read, *self._table_ids}) if self.has_plans else ()
         definitions = [definition_condition(each, self.snapshot, newest) for each in planned]
-        return (Steps if self.deletes_parents else Transact)(
+        counters = () if self._pending.steps else tuple(self.counter_steps(stamps))
+        command = (Steps if self.deletes_parents or counters else Transact)(
             self._view.ledger,
             b"",
             0,
@@ -639,6 +680,7 @@ class Transaction:
             information=information,
             signed=tuple(signatures) if any(signatures) else (),
         )
+        return structs.replace(command, steps=counters) if counters else command
 
     def draft_of(self, step: Writes, stamps: Stamps) -> Transact:
         """The command for a step of writes that a definition has ended."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Sequence, Set
+from collections.abc import Collection, Sequence, Set
 from functools import partial
 from typing import Any
 
@@ -11,20 +11,20 @@ import msgspec
 from msgspec.structs import replace
 
 from node import limits
-from stele.format.index_keys import encode
 from stele.format.names import table_name
 from stele.query.postgres.schema_steps import ABSENT
 from stele.rules.conditions import terms_of
 from stele.rules.declaration import Check, Declaration, Reference, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
-from stele.rules.index_layout import Document, key_in, layout_of
+from stele.rules.index_layout import Document, key_in, keys_in, layout_of
 from stele.rules.initial_values import filled, initials_among, with_not_nulls
 from stele.rules.keys import check_key
 from stele.rules.references import with_keys
 from stele.rules.table import IndexDefinition, TableEntry
 from storage.journal.blocks import Journal, decode_leaf
 from storage.ledger_state import CATALOGUE_TABLE
+from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 from storage.view import View
 
 UNIQUE_VALUES_MAX = 2_000_000
@@ -53,6 +53,14 @@ class Duplicate(Exception):
     def __init__(self, index: str, keys: Sequence[str]) -> None:
         super().__init__(index)
         self.index, self.keys = index, keys
+
+
+class Oversized(Exception):
+    """A document's values are too large for an index."""
+
+    def __init__(self, index: str, key: str) -> None:
+        super().__init__(index)
+        self.index, self.key = index, key
 
 
 class TooManyValues(Exception):
@@ -99,13 +107,13 @@ class Validation:
         before: Declaration | None,
         entry: TableEntry,
         dropped: View | None = None,
-        unique: IndexDefinition | None = None,
+        index: IndexDefinition | None = None,
         added: Collection[str] = (),
     ) -> None:
         """Prepare to check a change of a table's declaration from `before` to that of `entry`.
 
         For a dropped table, `dropped` is the last view that has the table. Only its references are checked.
-        With `unique`, the values of that index are checked, too. No document may have a value for the
+        With `index`, only the values of that index are checked. No document may have a value for the
         `added` columns yet.
         """
         self.table = entry.name
@@ -125,16 +133,20 @@ class Validation:
         self._dropped = dropped
         self._rules = rules_of(unproven)
         self._lower_names = {each.name.lower() for each in unproven.fields}
-        self.unique = unique
+        self.index = index
         self._added = {folded(name): bool(initials_among(entry.sql, [name])) for name in added}
         """For each new column, whether even a null is a value, because it would hide the initial one."""
         self._was_closed = before is not None and before.closed
-        self._reads_only_added = unique is None and _reads_only(self._added.keys(), before, unproven)
+        self._reads_only_added = index is None and _reads_only(self._added.keys(), before, unproven)
         self._holders = _Holders()
         self._found_targets: set[tuple[str, str]] = set()
         self._after: str | None = ""
         self.seq = view.seq
         """The block as of which all documents obey the new declaration, once the table scan is done."""
+
+    @property
+    def is_unique(self) -> bool:
+        return self.index is not None and self.index.unique
 
     @property
     def unique_values(self) -> int:
@@ -146,7 +158,8 @@ class Validation:
     def step(self, view: View, journal: Journal, table_id: str) -> None:
         """Validate the next batch of documents against the table's new declaration.
 
-        `view` must be the ledger's current state. Raises InvalidDocument, Duplicate or TooManyValues.
+        `view` must be the ledger's current state. Raises InvalidDocument, Duplicate, Oversized or
+        TooManyValues.
         """
         if self._after is not None:
             documents, after = (self._dropped or view).contents(
@@ -185,8 +198,11 @@ class Validation:
         found = view.get(self.table, key)
         return b"" if found is None or found.erased_by is not None else found.payload
 
-    def check(self, view: View, documents: Iterable[tuple[str, bytes]]) -> None:
+    def check(self, view: View, documents: Sequence[tuple[str, bytes]]) -> None:
         """Validate documents. Raises as `step`."""
+        if self.index is not None:
+            self._check_index(view, self.index, documents)
+            return
         rules, exists = self._rules, partial(self._exists, view)
         for key, payload in documents:
             try:
@@ -199,8 +215,6 @@ class Validation:
                     put.check(exists)
             except ConstraintViolated as error:
                 raise InvalidDocument(key, error) from None
-            if self.unique is not None:
-                self._check_unique(view, self.unique, key, payload)
 
     def _check_absent(self, payload: bytes) -> None:
         for name, value in _decode(payload).items() if self._added else ():
@@ -231,16 +245,20 @@ class Validation:
             self._found_targets.add((table, key))
         return True
 
-    def _check_unique(self, view: View, index: IndexDefinition, key: str, payload: bytes) -> None:
+    def _check_index(
+        self, view: View, index: IndexDefinition, documents: Sequence[tuple[str, bytes]]
+    ) -> None:
         layout = layout_of(index.fields, self._wanted, self._entry.sql)
-        values = layout.values_in(Document(payload))
-        if None in values:
-            return
-        encoded = encode(layout.typed(values))
-        for other in self._holders.add(encoded, key):
-            # The other document may have changed since.
-            if (now := self._content(view, other)) and key_in(layout, now) == encoded:
-                raise Duplicate(index.name, (other, key))
+        entries = keys_in(layout, [payload for _, payload in documents])
+        for (key, payload), entry in zip(documents, entries, strict=True):
+            if len(entry) > INDEX_VALUES_SIZE_BYTES_MAX:
+                raise Oversized(index.name, key)
+            if not index.unique or None in layout.values_in(Document(payload)):
+                continue
+            for other in self._holders.add(entry, key):
+                # The other document may have changed since.
+                if (now := self._content(view, other)) and key_in(layout, now) == entry:
+                    raise Duplicate(index.name, (other, key))
         if self._holders.count > UNIQUE_VALUES_MAX:
             raise TooManyValues(index.name)
 

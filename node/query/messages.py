@@ -190,6 +190,9 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     numbers: LastNumbers | None = None
     """The numbers that the statement has taken from counters."""
 
+    restarted: tuple[str, ...] = ()
+    """The tables whose counters TRUNCATE restarts. The node adds them."""
+
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):
     kind: Literal["query-invalid", "query-too-large", "constraint-violation", "internal-error"]

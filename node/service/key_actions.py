@@ -14,7 +14,7 @@ from itertools import pairwise
 from msgspec.json import decode
 
 from node import limits
-from node.access.roles import Principal
+from node.access.roles import Principal, require
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.messages import Write
@@ -25,6 +25,7 @@ from stele.format.canonical import canonicalize
 from stele.query.postgres.key_names import properties_of
 from stele.query.postgres.schema_steps import SetConstraints, Truncate
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
+from stele.rules.declaration import identities_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.initial_values import filled
 from stele.rules.keys import document_key, key_values
@@ -84,10 +85,14 @@ class KeyActions:
         await self._paced(self._check_parents(self._written.values(), immediate))
         return [*writes, *[each for each in self._written.values() if each.is_action]]
 
-    async def truncate(self, command: Truncate) -> list[Write]:
-        """The deletes that empty tables."""
-        await self._paced(self._truncate(command))
-        return [*self._written.values()]
+    async def truncate(self, command: Truncate) -> tuple[list[Write], tuple[str, ...]]:
+        """The deletes that empty tables, and the tables whose counters must restart."""
+        view, tables = self._transaction.view, [*command.tables]
+        await self._paced(self._truncate(command, tables))
+        restarted = [each for each in tables if command.restarts and identities_of(view.declaration(each))]
+        for table in restarted:
+            require(self._principal, "define", view.ledger, table)
+        return [*self._written.values()], tuple(restarted)
 
     async def set_constraints(self, command: SetConstraints) -> None:
         """Defer keys, or check them for the transaction's writes so far."""
@@ -299,8 +304,8 @@ class KeyActions:
 
     # TRUNCATE.
 
-    def _truncate(self, command: Truncate) -> Work:
-        tables = [*command.tables]
+    def _truncate(self, command: Truncate, tables: list[str]) -> Work:
+        """Empty `tables`, and add the tables that the command cascades to."""
         for table in tables:  # The list grows.
             for entry, _ in self._references.referrers.get(table, ()):
                 if entry.name in tables or self._entry(entry.name) is None:

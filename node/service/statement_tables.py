@@ -19,6 +19,7 @@ from stele.query.syntax.schema import Index, Table
 from stele.query.syntax.tokens import may_read_past
 from stele.query.values.names import fold
 from stele.rules.contexts import SOURCE_TABLE
+from stele.rules.declaration import identities_of
 from storage.index.reading import HeldIndex, IndexInfo
 from storage.view import SchemaStamp, TableInfo, View
 
@@ -93,9 +94,8 @@ def _is_blank(transaction: Transaction, table: str) -> bool:
     if info is None or info.entry.retention or info.entry.holds or info.entry.rules:
         return False
     if transaction.is_new(table):
-        return all(table_id != info.id for table_id, _ in transaction.numbers)
-    fields = info.declaration.fields if info.declaration else ()
-    return not any(view.has_counter(info.id, each.name) for each in fields if each.notes.identity)
+        return all(each.table_id != info.id for each in transaction.numbers)
+    return not any(view.has_counter(info.id, each) for each in identities_of(info.declaration))
 
 
 def _used_by(statement: str, schema: _Schema) -> set[str] | None:

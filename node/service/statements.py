@@ -28,6 +28,7 @@ from node.service.query_workers import AllTables, QueryWorkers, TakeRows
 from node.service.referencing import acted_tables, check_actions
 from node.service.schema.changes import OVERTAKEN, SchemaChanges, row_of, show_block
 from node.service.schema.claims import SchemaClaims
+from node.service.schema.counters import restart_identities
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads, content_of
 from node.service.statement_tables import hold_tables, named_schemas
@@ -377,6 +378,8 @@ class Statements:
         with nullcontext() if ask.postgres is None else transaction.unless_full():
             for each in found.writes:
                 transaction.write(each.table, each.key, each.document)
+            for table in found.restarted:
+                restart_identities(transaction, table)
             _record(transaction, ask, found)
         return found
 
@@ -554,9 +557,10 @@ async def _with_key_actions(keys: KeyActions, found: Answer, *, is_postgres: boo
             if found.writes
             else found
         )
-    found = replace(found, schema_change=None, warnings=change.warnings)
+    found = replace(found, schema_change=None)
     if isinstance(change.key_command, Truncate):
-        return replace(found, writes=await keys.truncate(change.key_command))
+        writes, restarted = await keys.truncate(change.key_command)
+        return replace(found, writes=writes, restarted=restarted)
     await keys.set_constraints(change.key_command)
     return found
 

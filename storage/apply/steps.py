@@ -20,7 +20,7 @@ from storage.apply.appending import append_block
 from storage.apply.catalogue import CatalogueChange, change_entry
 from storage.apply.index_roots import BY_CLUSTER
 from storage.apply.recovery import load_for_trial
-from storage.apply.transact import commit, commit_updates, earlier_outcome, refusal
+from storage.apply.transact import commit, earlier_outcome, refusal
 from storage.apply.transition import Transition
 from storage.commands import (
     CreateIndex,
@@ -32,11 +32,9 @@ from storage.commands import (
     Step,
     Steps,
     Transact,
-    UndropWithIndexes,
-    Updating,
 )
 from storage.errors import InvariantBroken
-from storage.index.definition import BEGUN, RESTORING, VALIDATED, Index, Progress
+from storage.index.definition import BEGUN, VALIDATED, Index
 from storage.ledger_state import CATALOGUE_TABLE, LedgerState, Run
 from storage.outcomes import Committed, Outcome, Refused, StepRefused, located
 
@@ -130,38 +128,28 @@ def _apply(
         return refused or _start_counter(state, transition, command, step)
     if isinstance(step, Transact):
         write = replace(step, tx=command.tx, by=command.by)
-        if isinstance(write, Updating):
-            return _refused(commit_updates(state, transition, write))
         return _refused(commit(state, transition, write, range(len(write.operations))))
-    if isinstance(step, DeclareTable | UndropWithIndexes):
+    if isinstance(step, DeclareTable):
         step = replace(step, checked_seq=state.size)  # `_outdated` has checked.
-    if refused := _define(state, transition, run, command, step, VALIDATED):
+    if refused := _define(state, transition, run, command, step):
         return refused
     index = state.tables[step.table].indexes[step.index] if isinstance(step, CreateIndex) else None
     if index is not None and index.is_restoring and index.number not in run.validated_indexes:
         return Refused("malformed", f"the leader has not validated a unique index of {step.table!r}")
-    for each in step.indexes if isinstance(step, UndropWithIndexes) else ():
-        if refused := _define(state, transition, run, command, each, RESTORING):
-            return refused
     return None
 
 
 def _define(
-    state: LedgerState,
-    transition: Transition,
-    run: Run,
-    command: Steps,
-    step: CatalogueChange,
-    unique: Progress,
+    state: LedgerState, transition: Transition, run: Run, command: Steps, step: CatalogueChange
 ) -> Refused | None:
-    """Change a table's entry, and refuse an index that fails. A new unique index starts as `unique`."""
+    """Change a table's entry, and refuse an index that fails."""
     if isinstance(step, CreateProvableIndex) and (
         refused := _make_system_table(state, transition, command, state.roots_name, step.salt)
     ):
         return refused
     table = state.tables.get(step.table)
     before = {} if table is None else {each.number: each.progress for each in table.indexes.values()}
-    begun = unique if isinstance(step, CreateIndex) and step.unique else BEGUN
+    begun = VALIDATED if isinstance(step, CreateIndex) and step.unique else BEGUN
     if refused := _refused(
         change_entry(state, transition, replace(step, tx=command.tx, by=command.by), begun)
     ):
@@ -205,8 +193,9 @@ def _start_counter(
     if table is None or not table.active:
         return Refused("table-unknown", f"there is no table {step.table!r}")
     key = counter_key(table.id, step.column)
-    if transition.current_row(counters, counters.current_prefix + key.encode()) is not None:
+    if not step.replaces and transition.current_row(counters, counters.current_prefix + key.encode()):
         return Refused("condition-failed", f"column {step.column!r} has got a counter meanwhile: try again")
     put = Operation("put", counters.name, key, canonicalize({"next": str(step.next)}), step.salt)
-    write = Transact(state.name, command.tx, command.at, BY_CLUSTER, (), system=(put,))
+    by = command.by if step.replaces else BY_CLUSTER  # A restart may be all that its transaction does.
+    write = Transact(state.name, command.tx, command.at, by, (), system=(put,))
     return _refused(commit(state, transition, write, ()))

@@ -140,10 +140,8 @@ def _check_steps(command: Steps) -> None:
             if len(step.salt) != SALT_SIZE_BYTES:
                 raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
             continue
-        if isinstance(step, UndropWithIndexes):
-            step = replace(step, indexes=tuple([replace(each, tx=command.tx) for each in step.indexes]))
         _check(replace(step, tx=command.tx))
-        if isinstance(step, DeclareTable | UndropWithIndexes) and step.checked_seq is not None:
+        if isinstance(step, DeclareTable) and step.checked_seq is not None:
             raise _Malformed("a step has no checked block of its own")
         if isinstance(step, Transact) and (step.conditions or step.idempotency_key or step.stream):
             raise _Malformed("a step has no conditions, idempotency key or stream of its own")

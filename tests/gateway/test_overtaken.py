@@ -79,3 +79,19 @@ def test_changes_that_no_statement_depends_on_are_no_conflict(sql, writer, stele
     stele_blocking_ledger.set_retention("t", keep_days=1)
     writer.commit()
     assert sql.execute("SELECT count(*) FROM t").fetchone() == (2,)
+
+
+def test_a_turn_does_not_carry_a_delete_past_a_new_foreign_key(database, sql, writer):
+    read = "SELECT * FROM hot WHERE id = 1"
+    sql.execute(f"{FILL} INSERT INTO u VALUES (1); CREATE TABLE hot (id int PRIMARY KEY)")
+    writer.execute("DELETE FROM u WHERE id = 1")
+    sql.execute("ALTER TABLE t ADD FOREIGN KEY (v) REFERENCES u")
+    with psycopg.connect(database.dsn) as loser:  # Its conflict makes later readers take turns.
+        loser.execute(f"{read}; INSERT INTO hot VALUES (2)")
+        sql.execute("INSERT INTO hot VALUES (1)")
+        with pytest.raises(psycopg.errors.SerializationFailure):
+            loser.commit()
+    writer.execute(read)
+    with pytest.raises(psycopg.errors.SerializationFailure):
+        writer.commit()
+    assert sql.execute("TABLE u").fetchall() == [(1,)]

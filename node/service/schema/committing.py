@@ -20,11 +20,10 @@ from node.service.schema.contexts import with_placed_context
 from node.service.schema.declaring import Declaring, check_deadline_s
 from node.service.sender import Sender
 from node.service.writer import Signatures, Stamp, Writer, check_permissions, explained
-from stele.rules.declaration import Declaration
-from storage.commands import Command, DeclareTable, StartCounter, Step, Steps, Transact
+from storage.commands import Command, CreateIndex, DeclareTable, Step, Steps, Transact
 from storage.errors import LedgerImporting
 from storage.ledger_state import CATALOGUE_TABLE
-from storage.outcomes import Outcome, Refused
+from storage.outcomes import Committed, LedgerChanged, Outcome, Refused
 
 
 @dataclass
@@ -65,7 +64,7 @@ class Committing:
         if isinstance(outcome, Refused):
             self.declaring.keep(validations)
             return command, explained(outcome, draft, transaction)
-        if isinstance(command, Steps):
+        if isinstance(command, Steps | CreateIndex):
             await self._await_indexes(until_s)
         return command, outcome
 
@@ -87,7 +86,10 @@ class Committing:
             checked_seq = self.writer.store.view(draft.ledger).seq
             await self.declaring.catch_up(sender, transaction, deadline_s, is_first=False)
             command = self._command(draft, checked_seq, tables)
-            return command, await self._submit(command, submit)
+            outcome = await self._submit(command, submit)
+        # These transactions have no idempotency key, so `repeated` means that their steps cancel out.
+        is_void = isinstance(outcome, Committed) and outcome.repeated
+        return command, LedgerChanged(created=False) if is_void else outcome
 
     def _conflict(self, draft: Transact) -> Refused | None:
         """The refusal if something that the transaction has read is no longer current."""
@@ -105,26 +107,17 @@ class Committing:
             transaction.draft_of(each, stamps) if isinstance(each, Writes) else each
             for each in transaction.pending.steps
         ]
-        steps += self._counters()
+        steps += transaction.counter_steps(stamps)
         only = steps[0]
         is_single = len(steps) == 1 and not (draft.operations or draft.information or transaction.tables_read)
         if is_single and isinstance(only, DeclareTable):
             return replace(only, tx=draft.tx, at=draft.at, checked_seq=checked_seq if tables else None)
         # Only a run refuses other writes until a new unique index is built.
-        if is_single and isinstance(only, Definition) and not any(transaction.pending.indexes.values()):
+        has_unique = any(each and each.is_unique for each in transaction.pending.indexes.values())
+        if is_single and isinstance(only, Definition) and not has_unique:
             return replace(only, tx=draft.tx, at=draft.at)
         checked = {"checked_seq": checked_seq, "checked_tables": tuple(sorted(tables))}
         return with_placed_context(replace(Steps(*astuple(draft)), steps=tuple(steps), **checked))
-
-    def _counters(self) -> list[StartCounter]:
-        """The steps that store the counters of new tables."""
-        numbers, found = self.transaction.numbers, []
-        for table in self.transaction.pending.tables.values():
-            for each in (table.entry.declaration or Declaration()).fields if table.active else ():
-                if (table.id, each.name) in numbers and each.notes.identity:
-                    first = numbers[table.id, each.name]
-                    found.append(StartCounter(table.name, each.name, first, self.writer.stamps.salt()))
-        return found
 
     async def _submit(self, command: Steps | Definition, submit: Submit | None) -> Outcome:
         writer, sender = self.writer, self.sender

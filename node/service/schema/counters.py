@@ -19,13 +19,13 @@ from msgspec.json import decode
 
 from node.access.roles import NODE
 from node.ledger.committer import CommitUnknown, Overloaded
-from node.ledger.transaction import Transaction
+from node.ledger.transaction import CounterPlace, Transaction
 from node.problems import Problem
 from node.service.writer import Writer, refusal
 from stele.format.canonical import canonicalize
 from stele.format.names import table_name
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
-from stele.rules.declaration import Declaration, field_named
+from stele.rules.declaration import Declaration, field_named, identities_of
 from stele.rules.field_notes import Identity
 from stele.rules.system import counter_key
 from storage.commands import Condition, Operation, Transact
@@ -81,8 +81,8 @@ class Counters:
 
         A replay of a committed transaction gets the values that it committed.
         """
-        if transaction.is_new(table):
-            place, first, identity = _unstored(transaction, table, column)
+        if own := _unstored(transaction, table, column):
+            place, first, identity = own
             taken = range(first, first + count * identity.step, identity.step)
             if taken[-1] > identity.most:
                 return []
@@ -111,8 +111,8 @@ class Counters:
 
     async def skip_to(self, transaction: Transaction, table: str, column: str, number: int) -> None:
         """Make `number` the next value of a serial column, unless the counter is already there or beyond."""
-        if transaction.is_new(table):
-            place, first, _ = _unstored(transaction, table, column)
+        if own := _unstored(transaction, table, column):
+            place, first, _ = own
             transaction.numbers[place] = max(first, number)
             return
         view = transaction.view
@@ -126,9 +126,8 @@ class Counters:
 
     async def restart(self, transaction: Transaction, table: str, column: str, number: int) -> None:
         """Set the next value of a serial column. Raises Problem if a stored counter would go back."""
-        if transaction.is_new(table):
-            place, _, _ = _unstored(transaction, table, column)
-            transaction.numbers[place] = number
+        if _unstored(transaction, table, column):
+            transaction.restart_counter(table, column, number)
             return
         view = transaction.view
         key, identity = _counter(view, table, column)
@@ -210,6 +209,14 @@ class Counters:
         return transaction.replayed_numbers[table, column]
 
 
+def restart_identities(transaction: Transaction, table: str) -> None:
+    """Return the counters of a table that TRUNCATE has emptied to their first values."""
+    view = transaction.view
+    for column, identity in identities_of(view.declaration(table)).items():
+        if transaction.is_new(table) or view.has_counter(view.id_of(table), column):
+            transaction.restart_counter(table, column, identity.start)
+
+
 def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:
     """Return (document key of a column's counter, the column's identity settings)."""
     info = view.table(table)
@@ -219,10 +226,13 @@ def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:
     return counter_key(info.id, found.name), identity
 
 
-def _unstored(transaction: Transaction, table: str, column: str) -> tuple[tuple[str, str], int, Identity]:
-    """For a column of a new table: its place in `Transaction.numbers`, its next number and its settings."""
+def _unstored(transaction: Transaction, table: str, column: str) -> tuple[CounterPlace, int, Identity] | None:
+    """The place, next number and settings of a counter that the transaction keeps; None for any other."""
+    if not (transaction.is_new(table) or transaction.pending.restarts):
+        return None
     _, identity = _counter(transaction.view, table, column)
-    place = transaction.view.id_of(table), column
+    if (place := transaction.counter_place(table, column)) is None:
+        return None
     return place, max(transaction.numbers.get(place, identity.start), identity.start), identity
 
 

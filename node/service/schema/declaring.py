@@ -17,6 +17,7 @@ from node.ledger.validation import (
     UNIQUE_VALUES_MAX,
     Duplicate,
     InvalidDocument,
+    Oversized,
     TooManyValues,
     Validation,
     rules_in,
@@ -26,6 +27,7 @@ from node.service.sender import Sender
 from node.service.writer import Writer
 from stele.rules.declaration import Declaration
 from stele.rules.table import IndexDefinition, TableEntry
+from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 CHECK_TIMEOUT_S = 20.0
 """How long one request may validate a table's documents. Repeating the request resumes the validation."""
@@ -72,7 +74,7 @@ class Declaring:
     ) -> Validation:
         """Check the snapshot and the buffered writes against the rules that `tested` adds, or an index."""
         pending, base = transaction.pending, transaction.snapshot
-        validation = Validation(transaction.view, rules_in(before), tested, unique=index, added=added)
+        validation = Validation(transaction.view, rules_in(before), tested, index=index, added=added)
         written = transaction.copy_writes([tested.name, *validation.targets])
         view = WrittenView(base, pending, written, base.seq)
         request = request or Checks()
@@ -82,7 +84,7 @@ class Declaring:
             *[None if transaction.is_new(each) else view.id_of(each) for each in names],
             *[(each.name, each.declaration, each.sql) for each in (before, tested)],
             added,
-            index and (index.name, index.fields),
+            index and (index.name, index.fields, index.unique),
             *[hash(frozenset(written.get(each, {}).items())) for each in names],
         )
         if (kept := self._unfinished.pop(subject, None)) is not None and kept.seq <= base.seq:
@@ -107,17 +109,17 @@ class Declaring:
     ) -> None:
         """Validate the writes that others have committed since the last validation.
 
-        A unique index is checked against all of the transaction's writes, and other rules against the writes
+        An index is checked against all of the transaction's writes, and other rules against the writes
         before their definition. Call it first without the lock of the tables, and then with it.
         """
         store, ledger, final = self.writer.store, transaction.view.ledger, transaction.pending
         for validation, pending, written in final.validated:
-            if validation.unique is not None:
-                if final.indexes.get((validation.table, validation.unique.name)) is not validation:
+            if validation.index is not None:
+                if final.indexes.get((validation.table, validation.index.name)) is not validation:
                     continue
                 pending, written = final, transaction.copy_writes([validation.table])
                 validation.subject = None if written else validation.subject
-            own_restarts = -1 if is_first and validation.unique else validation.restarts
+            own_restarts = -1 if is_first and validation.index else validation.restarts
             with self._explained(sender, validation, ledger):
                 while True:
                     store.check_identity(ledger, transaction.view.ledger_id)
@@ -144,8 +146,8 @@ class Declaring:
     async def _step(self, validation: Validation, view: WrittenView, deadline_s: float) -> None:
         async with self.writer.reads.slice():
             validation.step(view, self.writer.store.journal(view.ledger), view.id_of(validation.table))
-        if validation.unique is not None:
-            self._check_memory(validation, validation.unique)
+        if validation.index is not None and validation.is_unique:
+            self._check_memory(validation, validation.index)
         if not validation.is_done(view) and asyncio.get_running_loop().time() > deadline_s:
             detail = (
                 f"not all documents of table {validation.table!r} are checked yet, and nothing was changed: "
@@ -168,14 +170,15 @@ class Declaring:
         """Convert validation errors to Problem. Only readers of the table are shown keys."""
         table = validation.table
         unchanged = f"table {table!r} was not changed"
+
+        def document(key: str) -> str:
+            return f"document {key!r}" if sender.principal.may("read", ledger, table) else "a document"
+
         try:
             yield
         except InvalidDocument as invalid:
             validation.subject, cause = None, invalid.cause
-            what = (
-                f"document {invalid.key!r}" if sender.principal.may("read", ledger, table) else "a document"
-            )
-            detail = f"{unchanged}, because {what} does not fit: {cause.fact}"
+            detail = f"{unchanged}, because {document(invalid.key)} does not fit: {cause.fact}"
             raise Problem(
                 "constraint-violation",
                 detail,
@@ -191,6 +194,13 @@ class Declaring:
                 f"{unchanged}, because {what} would have equal values in unique index {duplicate.index!r}"
             )
             raise Problem("unique-violation", detail, table=table, constraint=duplicate.index) from duplicate
+        except Oversized as error:
+            validation.subject = None
+            detail = (
+                f"{unchanged}, because the values of {document(error.key)} take more than the "
+                f"{INDEX_VALUES_SIZE_BYTES_MAX} bytes that index {error.index!r} holds: shorten them first"
+            )
+            raise Problem("index-value-too-large", detail, table=table, constraint=error.index) from error
         except TooManyValues as error:
             validation.subject = None
             detail = (

@@ -66,7 +66,7 @@ class Defining:
     transaction: Transaction
     is_postgres: bool = False
     awaits_builds: bool = True
-    """Whether the sender expects a new index to be ready. The build of a provable one can still fail."""
+    """Whether the sender expects a new index to be ready. Otherwise only a unique one is validated."""
     warnings: list[str] = field(default_factory=list)
     checks: Checks = field(default_factory=Checks)
 
@@ -146,7 +146,7 @@ class Defining:
         self._check(info, entry, seq)
         command = index_creation(self._ledger, info.name, change, self._origin())
         self._add(replace(command, table_id=self._stored_id(info)), entry, info.created_seq)
-        await self._build_at_commit(entry, index, is_enforced=index.unique)
+        await self._build_at_commit(entry, index)
 
     async def drop_index(self, change: DropIndex, created_seq: int | None = None) -> None:
         """Drop an index. With `created_seq`, only the index that this block created."""
@@ -246,7 +246,7 @@ class Defining:
         for index in entry.indexes:
             is_kept = states.get(index.name, "failed") != "failed"
             if is_kept and is_rekeyed(index.fields, before.declaration, entry.declaration):
-                await self._build_at_commit(entry, index, is_enforced=index.unique)
+                await self._build_at_commit(entry, index)
 
     def _merged(self, command: commands.DeclareTable, entry: TableEntry) -> Definition:
         """Join a change with the previous step if that has created or altered the table, to save a block."""
@@ -279,9 +279,9 @@ class Defining:
         for old in moved:
             transaction.write(table, keys[old], rows[old])
 
-    async def _build_at_commit(self, entry: TableEntry, index: IndexDefinition, *, is_enforced: bool) -> None:
+    async def _build_at_commit(self, entry: TableEntry, index: IndexDefinition) -> None:
         validation = None
-        if is_enforced:
+        if index.unique or self.awaits_builds:
             validation = await self.declaring.validate(
                 self.sender, self.transaction, entry, entry, index, request=self.checks
             )

@@ -13,7 +13,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-from stele.rules.field_notes import NoteName, Notes, join_notes, read_notes, split_notes
+from stele.rules.field_notes import Identity, NoteName, Notes, join_notes, read_notes, split_notes
 
 PRECISION_MAX = 38
 FIELDS_MAX = 500
@@ -243,3 +243,9 @@ def field_text(field: Field, quote: Quote = quoted) -> str:
     name = f"{quote(field.name)} " if field.name else ""
     mirrors = f" MIRRORS '{field.mirrors}'" if field.mirrors else ""
     return f"{name}{type_text(field, quote)}{mirrors}{' NOT NULL' if field.not_null else ''}"
+
+
+def identities_of(declaration: Declaration | None) -> dict[str, Identity]:
+    """The settings of the serial and identity columns, by stored name."""
+    fields = () if declaration is None else declaration.fields
+    return {each.name: identity for each in fields if (identity := each.notes.identity) is not None}

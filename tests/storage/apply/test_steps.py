@@ -15,7 +15,6 @@ from storage.commands import (
     CreateProvableIndex,
     PlaceHold,
     StartCounter,
-    UndropWithIndexes,
 )
 from storage.outcomes import StepRefused
 from tests.storage.driver import LEDGER, Driver, committed, refused
@@ -88,6 +87,13 @@ def test_conditions_and_validations_are_checked_before_the_first_step(driver: Dr
     assert refused(driver.one(by_validation)).reason == "condition-failed"
 
 
+def test_one_block_after_a_validation_refuses_the_run(driver: Driver) -> None:
+    driver.create("old")
+    run = steps(driver, driver.create_index("old", "by_n", "n", unique=True), checked=["old"])
+    assert committed(driver.one(driver.transact(driver.put("old", "a", {})))).seq == run.checked_seq + 1
+    assert refused(driver.one(run)).reason == "condition-failed"
+
+
 @pytest.mark.parametrize("ends_with_write", [True, False])
 def test_a_repeated_run_gets_its_first_outcome(driver: Driver, ends_with_write: bool) -> None:
     driver.create()
@@ -144,18 +150,7 @@ def test_a_run_creates_the_system_tables_that_it_needs(driver: Driver) -> None:
     assert stored.payload == b'{"next":"7"}'
     lower = steps(driver, replace(counter, next=1))
     assert refused(driver.one(lower)).reason == "condition-failed"
-
-
-def test_an_undrop_restores_its_unique_indexes_within_the_run(driver: Driver) -> None:
-    driver.create("old")
-    fill(driver, "old", 3)
-    table_id = driver.store.view(LEDGER).table("old").id
-    committed(driver.one(driver.drop_table("old")))
-    index = driver.create_index("old", "by_n", "n", unique=True)
-    undrop = UndropWithIndexes(LEDGER, "old", table_id, b"", 0, "", driver.random_bytes(32), indexes=(index,))
-    outcomes = [driver.one(steps(driver, undrop, then=(driver.put("old", "x", {"n": n}),))) for n in (1, 9)]
-    assert refused(outcomes[0]).reason == "unique-violation"
-    committed(outcomes[1])
+    committed(driver.one(steps(driver, replace(counter, next=1, replaces=True))))
 
 
 def test_a_run_leaves_the_rest_of_its_builds_to_the_background(driver: Driver, monkeypatch) -> None:

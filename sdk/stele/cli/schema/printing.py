@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from stele.client import BlockingLedger, Forbidden, TableInfo, Whoami
 from stele.client.schema.effects import index_text
-from stele.query.postgres.identity import MAXIMA, has_identity
+from stele.query.postgres.identity import MAXIMA
 from stele.query.postgres.key_names import key_name, options_text, properties_of, unique_names
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.types import of_field
 from stele.query.syntax.declarations import definitions_of, reference_text
 from stele.query.syntax.schema import path_of, quoted
-from stele.rules.declaration import Declaration, Field, Reference, field_text
+from stele.rules.declaration import Declaration, Field, Reference, field_text, identities_of
 from stele.rules.field_notes import Identity
 from stele.rules.initial_values import with_not_nulls
 from stele.rules.references import AnyKey, keys_of
@@ -34,7 +34,7 @@ def omissions(ledger: BlockingLedger, sender: Whoami, tables: Sequence[TableInfo
         if not set(whole) - {"backup"}:
             yield f"any tables that the roles of {sender.principal!r} do not show"
     for table in tables:
-        if has_identity(table.declaration):
+        if identities_of(table.declaration):
             yield f"the positions of the counters of {table.name}"
         if table.sql is not None and table.sql.has_comments:
             yield f"the comments of {table.name}"

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 @dataclass(slots=True)
 class CounterUse:
-    """The state behind currval and lastval. Counters are named by `counter_key`.
+    """The state behind currval and lastval. Counters are named by `counter_name`.
 
     `earlier` has the session's numbers before the statement, and `current` those that the statement has
     changed. `last` is the counter that gave out the latest number.
@@ -26,5 +26,5 @@ class CounterUse:
 ANY_COUNTER = "*"
 
 
-def counter_key(table: str, column: str) -> str:
+def counter_name(table: str, column: str) -> str:
     return f"{table}.{column}"

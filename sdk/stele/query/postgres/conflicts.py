@@ -16,11 +16,11 @@ from stele.query.postgres.constraints import (
     Valid,
     mark_of,
 )
-from stele.query.postgres.identity import has_identity, numbered
+from stele.query.postgres.identity import numbered
 from stele.query.postgres.sqlstates import Failed, unsupported_value
 from stele.query.values.model import MISSING, Value
 from stele.query.values.ranges import Range
-from stele.rules.declaration import Declaration
+from stele.rules.declaration import Declaration, identities_of
 from stele.rules.keys import document_key
 
 _Stored = tuple[str, Value] | None
@@ -44,7 +44,7 @@ class Insertion:
         of the columns that need a generated number, such as "0 3".
         """
         table = self.constraints.table
-        if table.declaration is not None and has_identity(table.declaration):
+        if table.declaration is not None and identities_of(table.declaration):
             rows = numbered(
                 table.name, [each.name for each in table.declaration.fields], rows, row[0].context
             )

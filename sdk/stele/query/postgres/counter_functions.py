@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
-from stele.query.execute.counter_use import ANY_COUNTER, counter_key
+from stele.query.execute.counter_use import ANY_COUNTER, counter_name
 from stele.query.execute.run import RunContext
 from stele.query.postgres import syntax
 from stele.query.postgres.advice import SEQUENCES
@@ -39,7 +39,7 @@ class _Counter(NamedTuple):
 
     @property
     def key(self) -> str:
-        return counter_key(self.table.name, self.column)
+        return counter_name(self.table.name, self.column)
 
 
 def _relation(text: str) -> str:

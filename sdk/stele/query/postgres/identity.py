@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
-from stele.query.execute.counter_use import ANY_COUNTER, CounterUse, counter_key
+from stele.query.execute.counter_use import ANY_COUNTER, CounterUse, counter_name
 from stele.query.execute.run import RunContext
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed
 from stele.query.values.model import Value
-from stele.rules.declaration import Declaration, Field
+from stele.rules.declaration import Field
 from stele.rules.field_notes import Identity
 from stele.rules.sql import Sql
 
@@ -33,10 +33,6 @@ def with_identity(field: Field, identity: Identity | None) -> Field:
     return field.with_note("identity", identity.note).with_default(_DEFAULT)
 
 
-def has_identity(declaration: Declaration | None) -> bool:
-    return declaration is not None and any(each.notes.identity for each in declaration.fields)
-
-
 def sequence_name(table: str, column: str, sql: Sql | None = None) -> str:
     """The name of a column's sequence, from the table's stored names and properties."""
     return (sql and sql.column(column).sequence) or f"{table}_{column}_seq"
@@ -49,7 +45,7 @@ def next_numbers(table: str, column: str, count: int, context: RunContext) -> Se
         message = f'nextval: reached maximum value of sequence "{sequence_name(table, column)}"'
         raise Failed("2200H", f"{message}; {WIDENING}")
     use = context.counted
-    use.last = counter_key(table, column)
+    use.last = counter_name(table, column)
     use.current[use.last] = str(found[-1])
     return found
 
@@ -81,7 +77,7 @@ def numbered(
             for place in row.pop().split():
                 lacking.setdefault(int(place), []).append(row)
         for place, those in lacking.items():
-            context.counted.of_defaults |= {ANY_COUNTER, counter_key(table, columns[place])}
+            context.counted.of_defaults |= {ANY_COUNTER, counter_name(table, columns[place])}
             check_asked_apart(context.counted)
             numbers = next_numbers(table, columns[place], len(those), context)
             for row, number in zip(those, numbers, strict=True):

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from stele.query.postgres.identity import has_identity
 from stele.query.postgres.key_names import properties_of
 from stele.query.postgres.relations import Tables, relations_in, table_named
 from stele.query.postgres.schema_steps import SchemaSteps, SetConstraints, Truncate
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.token_reader import TokenReader
 from stele.rules.references import keys_of
-
-_COUNTERS_STAY = "RESTART IDENTITY leaves the counters as they are, because a number is never used twice"
 
 
 def key_command(reader: TokenReader, tables: Tables) -> tuple[SchemaSteps, str] | None:
@@ -41,9 +38,8 @@ def _truncate(reader: TokenReader, tables: Tables) -> SchemaSteps:
     for name, each in zip(names, found, strict=True):
         if not (each.may_read and each.may_write):
             raise reader.error("42501", f"permission denied for table {each.label}", name.at)
-    warnings = (_COUNTERS_STAY,) * (restarts and any(has_identity(each.declaration) for each in found))
-    command = Truncate(tuple(dict.fromkeys(each.name for each in found)), cascades)
-    return SchemaSteps(warnings=warnings, key_command=command)
+    command = Truncate(tuple(dict.fromkeys(each.name for each in found)), cascades, restarts)
+    return SchemaSteps(key_command=command)
 
 
 def _set_constraints(reader: TokenReader, tables: Tables) -> SchemaSteps:

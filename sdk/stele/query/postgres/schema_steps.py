@@ -129,6 +129,8 @@ class Truncate(msgspec.Struct, frozen=True, tag=True):
 
     tables: tuple[str, ...]
     cascades: bool
+    restarts: bool
+    """Whether the counters of all these tables start again."""
 
 
 class SetConstraints(msgspec.Struct, frozen=True, tag=True):
