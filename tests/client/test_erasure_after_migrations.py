@@ -72,6 +72,31 @@ def test_a_name_that_two_tables_have_is_given_by_id(ledger):
     assert planned(ledger, "login = 'ann'", tables=[ledger.table("carts").id, "carts_2"]) == ["1", "2"]
 
 
+def test_a_column_that_was_dropped_and_added_again_is_searched_under_both_names(node):
+    post = poster(node, node.ledger("again"))
+    commit(post, "CREATE TABLE users (id int PRIMARY KEY, email text); INSERT INTO users VALUES (1, 'ann')")
+    commit(post, "ALTER TABLE users DROP email, ADD n int; ALTER TABLE users ADD email text")
+    commit(post, "INSERT INTO users (id, email) VALUES (2, 'ann'), (3, 'bob')")
+    with BlockingClient(node.url) as client:
+        again, both = client.ledger("again"), "email = ? OR email_2 = ?"
+        for partial in ("email = ?", "email_2 = ?"):
+            with pytest.raises(Invalid):
+                planned(again, partial, "ann")
+        assert planned(again, both, "bob", "bob") == ["3"]
+        again.erase_subject(again.plan_erasure(reason="asked for", where=both, parameters=["ann"] * 2))
+    assert outcome(post, "SELECT id FROM users") == "3"
+
+
+def test_an_erasure_may_remove_the_last_document_with_a_field(node):
+    commit(poster(node, node.ledger("last")), "CREATE TABLE users (mail text)")
+    with BlockingClient(node.url) as client:
+        last = client.ledger("last")
+        last.put("users", "1", {"email": "ann"})
+        plan = last.plan_erasure(reason="asked for", where="email = 'ann'")
+        assert len(last.erase_subject(plan).erased) == 1
+        assert not last.plan_erasure(reason="asked for", where="email = 'ann'", resume=plan).erasable
+
+
 def test_rows_that_a_cascade_has_deleted_are_erased_and_get_no_initial_values(node):
     post = poster(node, node.ledger("other"))
     commit(post, MIGRATION)

@@ -5,28 +5,45 @@ A selection uses stored names and documents, whereas an application knows labels
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable
 from typing import Any
 
 from stele.client.errors import Invalid
+from stele.query.syntax.schema import quoted as in_partiql
 from stele.query.syntax.tokens import tokenize
 from stele.rules.declaration import folded, quoted
 from stele.rules.initial_values import initials_among
 from stele.rules.labels import columns_by_label
+from stele.rules.redeclaration import dropped_columns
 from stele.rules.values import typed_value
 from stele.wire.ledgers import TableInfo
 
 
 def check_column_labels(table: TableInfo, condition: str) -> None:
-    """Raise Invalid if a condition names a column only by its label."""
-    names = _names_in(condition)
+    """Raise Invalid if a condition names a column, but not all fields that have stored it."""
+    names, dropped = _names_in(condition), sorted(dropped_columns(table.declaration, table.sql))
     for label, field in columns_by_label(table.declaration, table.sql).items():
-        if folded(label) in names and folded(field.name) not in names:
+        former = [each for each in dropped if re.fullmatch(rf"{re.escape(label)}(_\d+)?", each)]
+        lacking = [each for each in (field.name, *former) if folded(each) not in names]
+        if lacking and names & {*map(folded, (label, field.name, *former))}:
             raise Invalid(
                 f"the condition may miss documents of {table.id}, which store column {quoted(label)} as "
-                f"{quoted(field.name)}. Name that field in the condition, to select or to exclude the "
+                f"{quoted(lacking[0])}. Name that field in the condition, to select or to exclude the "
                 "documents, or search other tables only"
             )
+
+
+def with_optional_fields(table: TableInfo | None, condition: str, *, is_repeated: bool) -> str:
+    """Add tests for MISSING, so that a field is not taken for a misspelling when no document has it.
+
+    This concerns dropped columns. If the search `is_repeated`, any field may have been erased meanwhile.
+    """
+    names = _names_in(condition)
+    if not is_repeated:
+        names &= {*map(folded, dropped_columns(table.declaration, table.sql) if table else ())}
+    tests = "".join(f"doc.{in_partiql(each)} IS MISSING OR " for each in sorted(names))
+    return f"({condition}\n) AND ({tests}TRUE)" if tests else condition
 
 
 def untested_initials(table: TableInfo, condition: str) -> dict[str, Any]:

@@ -18,6 +18,7 @@ from stele.client.erasure.migrated_tables import (
     check_column_labels,
     check_initials_ignored,
     untested_initials,
+    with_optional_fields,
 )
 from stele.client.erasure.moved_rows import check_other_keys
 from stele.client.erasure.plans import Place, PlannedDocument, Selection, has_version, system_table
@@ -156,7 +157,7 @@ class Survey:
             if selection.where is None:
                 await self._list(table.id)
             else:
-                wanted |= await self._match(table.id, selection.where, from_seq)
+                wanted |= await self._match(table.id, selection.where, from_seq, is_repeated=bool(known))
             _check_size(max(len(wanted), len(self.stored)))
         await self._load(wanted)
         if selection.where is not None:
@@ -312,15 +313,16 @@ class Survey:
                 self.stored.setdefault((table, each.key), []).append(each)
             _check_size(len(self.stored))
 
-    async def _match(self, table: str, condition: str, from_seq: int) -> set[Place]:
+    async def _match(self, table: str, condition: str, from_seq: int, *, is_repeated: bool) -> set[Place]:
         prefix, parameters = self.selection.prefix, self.selection.parameters
         query = {"prefix": prefix, "from_seq": str(from_seq)}
         inventories = self.search.inventories
-        found = await inventories.matches(
-            table, condition, parameters, self.read_seq, query, PLAN_DOCUMENTS_MAX
-        )
         if (defined := await definition_of(self.search.session, table)) is not None:
             check_column_labels(defined, condition)
+        searched = with_optional_fields(defined, condition, is_repeated=is_repeated)
+        found = await inventories.matches(
+            table, searched, parameters, self.read_seq, query, PLAN_DOCUMENTS_MAX
+        )
         if found.warnings:
             raise Invalid(
                 f"the condition may miss documents of {table}: {'; '.join(found.warnings)}. Name those "
