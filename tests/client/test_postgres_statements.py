@@ -185,6 +185,35 @@ async def test_a_write_whose_answer_is_lost_happens_once(cluster, sql, table, re
     assert (await run(sql, f"SELECT sum(n) FROM {table}"))[0] == [["32"]]
 
 
+@pytest.mark.parametrize("is_empty", [False, True])
+async def test_a_restart_of_counters_needs_define_and_commits_once(cluster, client, sql, is_empty):
+    table = f"numbered{next(_numbers)}"
+    insert, truncate = f"INSERT INTO {table} DEFAULT VALUES", f"TRUNCATE {table} RESTART IDENTITY"
+    await run(sql, f"CREATE TABLE {table} (id serial PRIMARY KEY)")
+    await run(sql, f"SELECT nextval('{table}_id_seq')" if is_empty else insert)
+    token = await client.create_token(table, datetime.now(UTC) + timedelta(hours=1))
+    for role in ("reader", "writer"):
+        await client.add_grant(table, role, ledger="books", table=table)
+    async with Client(cluster.nodes[0].url, token=token) as other:
+        assert await sqlstate(run(other.ledger("books").postgres(), truncate)) == "42501"
+    attempts = count()
+
+    async def losing(request, body, forward):
+        answer = await forward()
+        if b"TRUNCATE" not in body or next(attempts):
+            return answer
+        await run(sql, insert)
+        return drop(request)
+
+    async with (
+        proxying(cluster.nodes[0].url, losing) as url,
+        Client(url, token=cluster.token, only_these=True) as repeating,
+    ):
+        assert await run(repeating.ledger("books").postgres(), truncate) == ([], "TRUNCATE TABLE")
+    await run(sql, insert)
+    assert (await run(sql, f"TABLE {table}"))[0] == [["1"], ["2"]]
+
+
 async def test_an_unknown_outcome_is_never_safe_to_retry(sql, table):
     unknown = Problem("outcome-unknown", "the leader was replaced")
     with patch.object(Statements, "commit", side_effect=[unknown, Problem("condition-failed", "conflict")]):
