@@ -83,6 +83,10 @@ ALTER TABLE e ALTER k TYPE varchar(12) USING "k"::varchar(12), ALTER x TYPE bigi
 !0A000 ALTER TABLE e ALTER k TYPE varchar(12) USING k::varchar(1)
 !0A000 ALTER TABLE e ALTER x TYPE bigint USING a::bigint
 !0A000 ALTER TABLE e ALTER x TYPE bigint USING x::bigint + 1
+ALTER TABLE e ALTER k TYPE varchar(12) USING ("k"::varchar(12)), ALTER x TYPE bigint USING (CAST((x) AS int8))
+ALTER TABLE e ALTER k TYPE varchar(12) USING k, ALTER x TYPE bigint USING (x)::bigint
+!0A000 ALTER TABLE e ALTER x TYPE bigint USING (x::int2)::bigint
+!0A000 ALTER TABLE e ALTER x TYPE bigint USING (x + 1)
 SELECT * FROM e
 ALTER TABLE e DROP COLUMN k
 ALTER TABLE e ADD k text

@@ -294,9 +294,19 @@ class DefinitionParser(IdentityParser):
             raise self.unsupported("this change of a column")
 
     def _take_cast(self, column: Identifier, type_: Type) -> bool:
-        if not self.next_is_name() or self.name().text != column.text or not self.take("::"):
+        """Take a column's name, in any brackets and casts to `type_`, up to the end of the action."""
+        closings = []
+        while self.next_is("(") or (self.next_is("CAST") and self.next_is("(", ahead=1)):
+            closings.append("AS" if self.take("CAST") else ")")
+            self.need("(")
+        if not self.next_is_name() or self.name().text != column.text:
             return False
-        return type_of(self.type_name()) == type_ and (self.token.kind == "end" or self.next_is(",", ";"))
+        while cast := self.take("::", *closings[-1:]):
+            if cast.word != ")" and type_of(self.type_name()) != type_:
+                return False
+            if cast.word != "::" and closings.pop() == "AS":
+                self.need(")")
+        return not closings and (self.token.kind == "end" or self.next_is(",", ";"))
 
     def _alter_sequence(self) -> list[Step]:
         name = self.table_name()
