@@ -157,6 +157,12 @@ class Sessions:
                     "the open transactions use too much memory; this one was ended, and nothing was written"
                 )
 
+    def keep(self, tx: bytes, ledger: str, principal: str) -> None:
+        """Restart the idle time of the principal's transaction, if it is open on this ledger."""
+        session = self._open.get(tx)
+        if session is not None and (session.ledger, session.principal) == (ledger, principal):
+            self._used(session)
+
     def end(self, tx: bytes) -> None:
         """End the transaction, if it is open."""
         session = self._open.pop(tx, None)

@@ -7,8 +7,10 @@ from contextlib import ExitStack, closing
 import psycopg
 import pytest
 
+from stele.gateway.advisory_locks import RENEWAL_INTERVAL_S
 from tests.gateway.conftest import running_gateway
 from tests.gateway.test_counter_functions import outcome
+from tests.node.served import ServedNode
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.waiting import HANG_S, eventually
 
@@ -66,6 +68,41 @@ def test_the_spellings_of_migration_tools(connect, database, postgres):  # noqa:
     ):
         assert outcome(ours, step) == outcome(theirs, step), step
     assert outcome(ours, "SELECT pg_advisory_lock(n) FROM generate_series(1, 2) n") == "0A000"
+
+
+def test_a_key_may_be_the_hash_of_a_text(connect, database, postgres):  # noqa: F811
+    ours, theirs = connect(database), connect(postgres)
+    texts = ["€ migrations of the shop's schema"[:length] for length in range(30)]
+    hashes = "SELECT hashtext(t) FROM unnest(%s::text[]) t", (texts,)
+    assert outcome(ours, hashes) == outcome(theirs, hashes)
+    (key,) = theirs.execute("SELECT hashtext('x')").fetchone()
+    for step in (
+        "SELECT pg_advisory_lock(hashtext('x')), pg_advisory_lock(hashtext(NULL))",
+        ("SELECT pg_advisory_lock(pg_catalog.hashtext(%s)::bigint)", ("x",)),
+        ("SELECT pg_try_advisory_lock(1, hashtext(%s::text))", ("x",)),
+        *[f"SELECT pg_advisory_unlock({each})" for each in (key, key, key, f"1, {key}")],
+    ):
+        assert outcome(ours, step) == outcome(theirs, step), step
+
+
+@pytest.mark.extended
+def test_a_transaction_does_not_expire_while_its_connection_has_a_lock(connect, tmp_path, monkeypatch):
+    monkeypatch.setattr("node.ledger.sessions.SESSION_IDLE_TIMEOUT_S", 3 * RENEWAL_INTERVAL_S)
+    with ServedNode(tmp_path) as node, running_gateway(node.url) as gateway, ThreadPoolExecutor() as pool:
+        node.ledger("shop")
+        flyway, waiter, plain, of_catalogue = [connect(gateway.database("shop")) for _ in range(4)]
+        flyway.execute("CREATE TABLE history (n int); CREATE TABLE other (n int)")
+        of_catalogue.execute("BEGIN; SELECT tablename FROM pg_tables")
+        flyway.execute("BEGIN; SELECT pg_try_advisory_xact_lock(1); TABLE history")
+        waiter.execute("SET lock_timeout = '30s'; BEGIN; TABLE other")
+        waiting = pool.submit(waiter.execute, "SELECT pg_advisory_lock(1)")
+        plain.execute("BEGIN; TABLE other")
+        eventually(lambda: len(node.node.services.sessions) < 3, "the transaction without a lock has expired")
+        assert outcome(plain, "TABLE other") == "40001"
+        flyway.execute("INSERT INTO history VALUES (1); COMMIT")
+        waiting.result(HANG_S)
+        for each in (waiter, of_catalogue):
+            each.execute("TABLE other; COMMIT")
 
 
 def test_a_waiter_at_another_gateway_gets_the_lock_and_sees_the_writes(connect, database):

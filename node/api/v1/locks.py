@@ -7,6 +7,7 @@ from node.api.edge.bodies import Bodies
 from node.api.edge.parameters import LedgerQuery
 from node.api.edge.route import Call, Routes
 from node.ledger.advisory_locks import AdvisoryLocks
+from node.ledger.sessions import Sessions
 from stele.wire.locks import LOCKS_PER_HOLDER_MAX, WAIT_S, LockAnswer, LockRequest
 
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/locks")
@@ -27,12 +28,14 @@ _LOCK_SIZE_BYTES_MAX = 128
     problems=("query-too-large",),
 )
 async def lease_locks(
-    call: Call, query: LedgerQuery, bodies: Bodies, locks: AdvisoryLocks
+    call: Call, query: LedgerQuery, bodies: Bodies, locks: AdvisoryLocks, sessions: Sessions
 ) -> WholeAnswer[LockAnswer]:
     """Take, renew and release advisory locks.
 
     The locks end 8 seconds after their holder's last request. They block only other locks, and no write.
     """
     asked, _ = await bodies.parse(call, LockRequest)
+    if asked.transaction is not None:
+        sessions.keep(bytes.fromhex(asked.transaction), call.names[0], call.principal.name)
     state = await locks.request(call.names[0], query.wanted_ledger, call.principal.name, asked)
     return answer_struct(LockAnswer(state))

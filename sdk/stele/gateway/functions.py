@@ -21,6 +21,7 @@ from stele.query.execute.run import RunContext
 from stele.query.postgres import text_forms
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.sqlstates import Failed
+from stele.query.postgres.text_hash import hashtext
 from stele.query.postgres.types import Type
 from stele.wire.locks import Lock
 
@@ -61,7 +62,7 @@ _may_call = re.compile(rf"\b(?:{'|'.join(_FUNCTIONS)})\b", re.IGNORECASE).search
 
 
 class _Argument(NamedTuple):
-    """A text, None for null, or a parameter's index; and the types that it is cast to, in order."""
+    """A text, None for null, or a parameter's index; and its casts and calls of hashtext, in order."""
 
     value: str | int | None
     casts: tuple[str, ...] = ()
@@ -149,7 +150,11 @@ def _argument(words: Words, type_name: str) -> _Argument:
 
 def _cast_argument(words: Words, type_name: str) -> _Argument:
     """Parse an argument as drivers write it, such as `-7`, `'…'::uuid` or JDBC's `('7'::int8)`."""
-    if opening := words.accept("(", "cast ("):
+    if words.accept("hashtext (", "pg_catalog . hashtext ("):
+        value, casts = _cast_argument(words, "text")
+        casts += ("text", "hashtext")
+        words.expect(")")
+    elif opening := words.accept("(", "cast ("):
         value, casts = _cast_argument(words, type_name)
         if opening != "(":
             words.expect("as")
@@ -167,7 +172,8 @@ def _text_of(argument: _Argument, parameters: Row) -> str | None:
     text = parameters[argument.value] if isinstance(argument.value, int) else argument.value
     try:
         for name in argument.casts:
-            text = None if text is None else str(text_forms.reader(Type(name))(text))
+            convert = hashtext if name == "hashtext" else text_forms.reader(Type(name))
+            text = None if text is None else str(convert(text))
     except Failed as error:
         raise Refusal(error.sqlstate, str(error)) from None
     return text

@@ -9,6 +9,8 @@ from contextlib import suppress
 from typing import NamedTuple
 from urllib.parse import unquote
 
+from msgspec.structs import replace
+
 from stele.client import Ledger, Unavailable
 from stele.client.schema.labels import as_labelled
 from stele.client.tables.key_values import key_of_values
@@ -22,6 +24,7 @@ from stele.gateway.transactions import Transactions
 from stele.rules.keys import key_fields
 from stele.rules.labels import table_labelled
 from stele.wire.ledgers import TableInfo
+from stele.wire.locks import LockRequest, LockState
 
 _PING_TIMEOUT_S = 2.0
 
@@ -46,10 +49,14 @@ class Session:
         self._send_notice, self._has_token = send_notice, has_token
         self.database, self.user, self.process_id = ledger.name, settings["session_authorization"], process_id
         self.settings, self.registry, self.cancellation = settings, StatementRegistry(memory), Cancellation()
-        self.locks = AdvisoryLocks(self.statements.lease_locks)
+        self.locks = AdvisoryLocks(self._lease_locks)
         self.transactions = Transactions(
             self.statements, settings, self.cancellation, self.registry, self.locks, self.notify
         )
+
+    async def _lease_locks(self, asked: LockRequest) -> LockState:
+        # Flyway holds its lock in a transaction that is idle while another connection migrates.
+        return await self.statements.lease_locks(replace(asked, transaction=self.transactions.open_id))
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):

@@ -76,6 +76,10 @@ class Transactions:
         """The number of statements whose writes wait for the commit."""
         return self._uncommitted.statements
 
+    @property
+    def open_id(self) -> str | None:
+        return None if self._open is None else self._open.id
+
     def of_ledger(self) -> PostgresTransaction:
         self._open = self._open or self._statements.begin()
         return self._open

@@ -37,7 +37,8 @@ class LockRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """All locks of a holder, and perhaps a further one. Locks that are left out are released.
 
     `holder` is a random id. `step` grows with each request, so that a delayed one changes nothing. With
-    `queues`, the holder waits in line for `wanted` until it sends a request without it.
+    `queues`, the holder waits in line for `wanted` until it sends a request without it. The request also
+    keeps the holder's open `transaction` from expiring.
     """
 
     holder: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")]
@@ -45,6 +46,7 @@ class LockRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     held: Annotated[tuple[Lock, ...], Meta(max_length=LOCKS_PER_HOLDER_MAX)]
     wanted: Lock | None = None
     queues: bool = False
+    transaction: Annotated[str, Meta(pattern="^[0-9a-f]{32}$")] | None = None
 
 
 class LockAnswer(Response, frozen=True):

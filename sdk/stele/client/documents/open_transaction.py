@@ -266,6 +266,11 @@ class Transaction:
                 self._run_again("it uses read_seq, and had to wait for a busy document")
 
     @property
+    def session_id(self) -> str | None:
+        """The id under which the leader has opened the transaction, if it has."""
+        return self._id or None
+
+    @property
     def path(self) -> str:
         """The path of the transaction's requests, once it has begun."""
         return f"{self._ledger_path}/sessions/{self._id}"

@@ -268,6 +268,11 @@ class PostgresTransaction:
         )
         self._has_begun = False
 
+    @property
+    def id(self) -> str | None:
+        """The transaction's id, once the leader has opened it."""
+        return self._open.session_id
+
     async def run(self, statement: Statement, *, savepoint: int | None = None) -> AsyncGenerator[Part, None]:
         """Run a statement in this transaction, and yield its result in parts. See PostgresStatements.run.
 

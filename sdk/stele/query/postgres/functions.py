@@ -53,6 +53,7 @@ from stele.query.postgres.sqlstates import (
     Failed,
     Invalid,
 )
+from stele.query.postgres.text_hash import hashtext
 from stele.query.postgres.tokens import CHANGING_COUNTERS, READING_COUNTERS
 from stele.query.postgres.types import (
     DATE,
@@ -145,6 +146,7 @@ def _of_texts() -> Iterator[_Entry]:
     yield "initcap", "text -> text", letters.initcap
     yield "reverse", "text -> text", lambda text: text[::-1]
     yield "md5", "text -> text", then(str.encode, _md5)
+    yield "hashtext", "text -> int4", hashtext
     yield "ascii", "text -> int4", lambda text: ord(text[:1] or "\0")
     yield "chr", "int4 -> text", texts.character
     for more in ("", "int4"):
