@@ -60,7 +60,7 @@ def test_a_refused_step_leaves_nothing(driver: Driver, place: int) -> None:
     outcome = driver.one(bad := replace(good, steps=tuple(listed)))
     assert isinstance(outcome, StepRefused)
     assert (outcome.reason, outcome.step, outcome.table) == ("table-unknown", place + 1, "missing")
-    assert driver.store.transaction(LEDGER, bad.tx) == outcome
+    assert driver.store.transaction(LEDGER, bad.tx) == outcome.stored()
     view = driver.store.view(LEDGER)
     assert (size(driver), view.table("orders"), view.table("old").state) == (first, None, "active")
     committed(driver.one(migration(driver)))
