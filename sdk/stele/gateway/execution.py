@@ -257,7 +257,8 @@ class Executor:
             return await whole()
         except SteleError as error:
             if error.slug == "query-too-large" and portal.statement.kind is Kind.WRITE:
-                raise Refusal(LIMIT_EXCEEDED, f"{error}; or {ADVICE}") from error
+                advice = f"{ADVICE}, except for a TRUNCATE and the cascades of one row"
+                raise Refusal(LIMIT_EXCEEDED, f"{error}; or {advice}") from error
             raise
 
     async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
