@@ -32,6 +32,7 @@ from node.service.schema.counters import restart_identities
 from node.service.sender import Sender
 from node.service.statement_reads import NamedReads, StatementReads, content_of
 from node.service.statement_tables import hold_tables, named_schemas
+from node.service.stored_names import check_written_fields
 from node.service.stored_refusals import with_names
 from node.service.views import Views, check_complete
 from node.service.writer import (
@@ -335,6 +336,7 @@ class Statements:
             keys = KeyActions(self.writer, reads.sender.principal, reads.transaction)
             found = await _with_key_actions(keys, found, is_postgres=ask.postgres is not None)
             _check_keys_free(reads.transaction, found.writes)
+            check_written_fields(reads.transaction.view, found.writes)
             if found.writes:
                 hash_of = partial(codec_named(ask.codec).hash, {})
                 writes = without_stale_values(self.views.store, reads.transaction, found.writes, hash_of)

@@ -1,4 +1,4 @@
-"""Keeps an administrator's act from reaching another table than the one meant, after a rename.
+"""Keeps a request from reaching another table or field than the one meant, after a rename.
 
 Outside PostgreSQL's dialect, a table has its stored name. People also know it by its label, which may be the
 stored name of another table. An id always means one table.
@@ -6,8 +6,11 @@ stored name of another table. An id always means one table.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from node.access.roles import Principal
 from node.problems import Problem
+from node.query.messages import Write
 from node.service.statement_tables import tables_of
 from stele.format.names import is_table_id, table_name
 from storage.errors import TableDropped
@@ -49,6 +52,20 @@ def stored_name(view: View, principal: Principal, table: str) -> str:
         if (named := view.table(table_name(table))) is None or named.id != table:
             raise TableDropped(table)
     return table_name(table)
+
+
+def check_written_fields(view: View, writes: Iterable[Write]) -> None:
+    """Raise Problem if a statement sets an undeclared field that is the label of a column."""
+    for write in writes:
+        if not write.undeclared or (info := view.table(write.table)) is None or info.entry.sql is None:
+            continue
+        for column in info.entry.sql.columns:
+            if column.label and column.label in write.undeclared:
+                raise Problem(
+                    "query-invalid",
+                    f"{column.label!r} is the label of a column of {write.table}, which would not show the "
+                    f"value: write its stored name, {column.name!r}",
+                )
 
 
 def label_hint(view: View, principal: Principal, name: str) -> str:

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from chaos.lifecycle.migration_story import commit
+from chaos.lifecycle.migration_story import commit, outcome
 from stele.cli.main import run
 from stele.client import BlockingClient, Invalid, NotFound
 from stele.common.observer import Observer
@@ -138,3 +138,21 @@ def test_grants_and_their_copies_in_a_series(start_for_module, tmp_path):
         admin.remove_grant("app", "reader", ledger="a", table=ids[1])
         admin.remove_grant("early", "reader", ledger="a", table="inv_old")
         assert granted() == {"inv", "later"}
+
+
+def test_partiql_writes_no_field_that_is_only_the_label_of_a_column(node, ledger):
+    post = poster(node, ledger.name)
+    commit(
+        post, "CREATE TABLE c (id int PRIMARY KEY, mail text, tier text); INSERT INTO c VALUES (1, 'a', 'b')"
+    )
+    commit(post, "ALTER TABLE c RENAME mail TO email; ALTER TABLE c DROP tier; ALTER TABLE c ADD tier text")
+    for statement, label, stored in (
+        ("UPDATE c SET {} = 'x'", "email", "mail"),
+        ("UPDATE c AS d SET d.{} = 'y'", "tier", "tier_2"),
+        ("INSERT INTO c VALUE {{'id': 2, '{}': 'z'}}", "email", "mail"),
+    ):
+        with pytest.raises(Invalid, match=stored):
+            ledger.query(statement.format(label))
+        ledger.query(statement.format(stored))
+    ledger.query("UPDATE c SET note = 'undeclared' REMOVE tier")
+    assert outcome(post, "TABLE c") == "1 x y, 2 z None"
