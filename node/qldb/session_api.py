@@ -16,7 +16,6 @@ from node.access.roles import require
 from node.api.edge.answers import Response
 from node.api.edge.route import Call, Routes
 from node.ledger.committer import CommitUnknown
-from node.ledger.pending import Writes
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Transaction
@@ -294,7 +293,7 @@ class SessionCommands:
             return
         _check_redactions(found, command)
         for table_id, tags in found.tags.items():
-            await self.properties.change(key_of(transaction.view.ledger_id, table_id), by, tags=tags)
+            await self.properties.change(key_of(transaction.view.ledger_id, table_id), by, tags={**tags})
         await self._commit_earlier(
             call, earlier, has_others=len(earlier) + len(command.operations) > 1 or has_steps
         )
@@ -327,7 +326,7 @@ class SessionCommands:
             erased = table, key, (version,), "redacted by a client of QLDB", *writer.new_stamp(), by
             made.append(Erase(view.ledger, *erased, ledger_id=view.ledger_id, ignores_deletions=True))
         for step in transaction.pending.steps if with_steps else ():
-            if not isinstance(step, Writes):
+            if isinstance(step, Definition):  # QLDB has no ALTER TABLE.
                 tx, at_us = writer.new_stamp()
                 tx = table_step_id(found.id, step.table) if isinstance(step, CreateTable) else tx
                 made.append(msgspec.structs.replace(step, tx=tx, at=at_us))

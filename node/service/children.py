@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from itertools import takewhile
 from typing import Any
+from urllib.parse import unquote
 
 from msgspec.json import decode
 
@@ -14,10 +15,10 @@ from stele.format.index_keys import equal
 from stele.rules.declaration import Field, folded
 from stele.rules.index_layout import key_value, parse_field
 from stele.rules.initial_values import filled
-from stele.rules.keys import derived_key, key_values
+from stele.rules.keys import derived_key
 from stele.rules.sql import ForeignKey
 from stele.rules.table import TableEntry
-from stele.rules.values import Unfit
+from stele.rules.values import Unfit, stored_value
 from storage.index.reading import IndexRange
 
 Row = tuple[str, bytes]
@@ -80,6 +81,16 @@ def _indexed(transaction: Transaction, table: str, index: str, wanted: IndexRang
             table, index, wanted._replace(after=after), limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
         )
         yield [each[:2] for each in page]
+
+
+def key_values(fields: Sequence[Field], key: str) -> dict[str, Any]:
+    """The inverse of `derived_key`: the stored values that give `fields` this key. Raises Unfit."""
+    texts = key.split(",") if len(fields) > 1 else ["" if key == "%" else key]
+    found = {}
+    for field, text in zip(fields, map(unquote, texts), strict=True):
+        value = int(text) if field.type == "INT" else text == "true" if field.type == "BOOL" else text
+        found[field.name] = stored_value(field, value)
+    return found
 
 
 def _best_index(transaction: Transaction, table: str, fields: Sequence[Field]) -> tuple[str, list[Field]]:

@@ -18,7 +18,7 @@ from node.access.roles import Principal, require
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.messages import Write
-from node.service.children import Row, candidates, fields_of, parent_of, rows_of
+from node.service.children import Row, candidates, fields_of, key_values, parent_of, rows_of
 from node.service.referencing import concealed
 from node.service.writer import Writer
 from stele.format.canonical import canonicalize
@@ -28,7 +28,7 @@ from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import identities_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.initial_values import filled
-from stele.rules.keys import document_key, key_values
+from stele.rules.keys import document_key
 from stele.rules.references import RULE, keys_of
 from stele.rules.sql import Action, ForeignKey
 from stele.rules.table import TableEntry

@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from node import limits
 from node.access.roles import Principal, require
 from node.ledger.committer import Submit
-from node.ledger.dropped_columns import without_stale_values
 from node.ledger.transaction import Transaction
 from node.ledger.transaction_size import new_read_set
 from node.problems import Problem, idempotency_key_refused
@@ -30,6 +29,7 @@ from node.service.schema.changes import OVERTAKEN, SchemaChanges, row_of, show_b
 from node.service.schema.claims import SchemaClaims
 from node.service.schema.counters import restart_identities
 from node.service.sender import Sender
+from node.service.stale_values import without_stale_values
 from node.service.statement_reads import NamedReads, StatementReads, content_of
 from node.service.statement_tables import hold_tables, named_schemas
 from node.service.stored_names import check_written_fields

@@ -39,7 +39,6 @@ from node.api.v1.tables import described_table
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.config import Config
-from node.ledger.dropped_columns import without_stale_values
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Key, Transaction
@@ -50,6 +49,7 @@ from node.service.key_actions import KeyActions
 from node.service.referencing import acted_tables
 from node.service.schema.changes import SchemaChanges
 from node.service.schema.declaring import CHECK_TIMEOUT_S
+from node.service.stale_values import without_stale_values
 from node.service.statement_tables import tables_of
 from node.service.statements import Statements
 from node.service.stored_refusals import with_names

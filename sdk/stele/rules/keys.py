@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
-from urllib.parse import unquote
 
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.rules.declaration import Declaration, Field, quoted
@@ -29,16 +28,6 @@ def derived_key(values: Sequence[str | int]) -> str:
         return ",".join([_in_composite.sub(_escaped, value_text(each)) for each in values])
     text = value_text(values[0])
     return _in_single.sub(_escaped, text) if _in_single.search(text) else _RESERVED.get(text, text)
-
-
-def key_values(fields: Sequence[Field], key: str) -> dict[str, Any]:
-    """The inverse of `derived_key`: the stored values that give `fields` this key. Raises Unfit."""
-    texts = key.split(",") if len(fields) > 1 else ["" if key == "%" else key]
-    found = {}
-    for field, text in zip(fields, map(unquote, texts), strict=True):
-        value = int(text) if field.type == "INT" else text == "true" if field.type == "BOOL" else text
-        found[field.name] = stored_value(field, value)
-    return found
 
 
 def value_text(value: str | int) -> str:

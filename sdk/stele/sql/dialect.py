@@ -218,9 +218,10 @@ class SteleDialect(DefaultDialect):
                         "referred_schema": None,
                         "referred_table": each.table,
                         "referred_columns": [*target.primary_key],
-                        **({"options": found_options} if (found_options := _options_of(each)) else {}),
                     }
                 )
+                if actions := _options_of(each):
+                    found[-1]["options"] = actions
         return found
 
 
