@@ -786,6 +786,7 @@ def test_a_transaction_that_is_too_large_is_named(
     write_export(tmp_path, journal, blocks)
     with monkeypatch.context() as small:
         small.setattr(limits, "COMMAND_SIZE_BYTES_MAX", 20_000)
+        small.setattr("node.api.v1.imports.STEP_SIZE_BYTES_MAX", 10_000)
         refused = stele("import", "qldb", tmp_path)
     assert refused.code != 0
     assert "block 1: its transaction has 3" in refused.err
