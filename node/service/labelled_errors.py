@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from node.problems import Problem
 from stele.query.syntax.schema import path_of
-from stele.rules.labels import label_texts
+from stele.rules.sql import label_texts
 from storage.view import View
 
 

@@ -16,7 +16,7 @@ from stele.format.errors import InvalidName
 from stele.format.limits import NAME_LENGTH_MAX
 from stele.format.names import check_table_name
 from stele.rules import declaration
-from stele.rules.declaration import Condition, Declaration, Field, folded, quoted
+from stele.rules.declaration import Condition, Declaration, Field, folded
 from stele.rules.errors import RuleBroken
 from stele.rules.names import check_label_free, name_protection
 from stele.rules.sql import NO_SQL, Sql
@@ -92,15 +92,6 @@ def with_targets(declared: Declaration, sql: Sql, tables: Mapping[str, str]) -> 
     references = [replace(each, table=tables.get(each.table, each.table)) for each in declared.references]
     keys = [replace(each, table=tables.get(each.table, each.table)) for each in sql.foreign_keys]
     return replace(declared, references=tuple(references)), replace(sql, foreign_keys=tuple(keys))
-
-
-def label_texts(table: str, sql: Sql | None) -> list[str]:
-    """Each stored name that has a label, for people: `column email as mail`."""
-    sql = sql or NO_SQL
-    pairs = [("table", table, sql.label)]
-    pairs += [("column", each.name, each.label) for each in sql.columns]
-    pairs += [("index", each.name, each.label) for each in sql.indexes]
-    return [f"{kind} {quoted(name)} as {quoted(label)}" for kind, name, label in pairs if label]
 
 
 def check_labels(before: TableEntry | None, after: TableEntry, entries: Iterable[TableEntry]) -> None:

@@ -11,7 +11,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from stele.rules.declaration import Declaration
+from stele.rules.declaration import Declaration, quoted
 
 Action = Literal["no action", "restrict", "cascade", "set null", "set default"]
 
@@ -136,3 +136,12 @@ def constraint_names(declaration: Declaration, sql: Sql) -> set[str]:
     return {
         each.name for kind in (declaration.checks, declaration.references, sql.foreign_keys) for each in kind
     }
+
+
+def label_texts(table: str, sql: Sql | None) -> list[str]:
+    """Each stored name that has a label, for people: `column email as mail`."""
+    sql = sql or NO_SQL
+    pairs = [("table", table, sql.label)]
+    pairs += [("column", each.name, each.label) for each in sql.columns]
+    pairs += [("index", each.name, each.label) for each in sql.indexes]
+    return [f"{kind} {quoted(name)} as {quoted(label)}" for kind, name, label in pairs if label]

@@ -14,7 +14,8 @@ from msgspec import UNSET
 from stele.format.names import table_name
 from stele.format.times import parse_time
 from stele.verify import shape
-from stele.verify.approvals import ApprovalHistory, RequiredSigners, signers_of_erasure
+from stele.verify.approval_history import ApprovalHistory
+from stele.verify.approvals import RequiredSigners, signers_of_erasure
 from stele.verify.contents import Reread, current_contents, opened
 from stele.verify.corrections import Corrections, EndedRetentions, after, named_corrections
 from stele.verify.erasures import Erasures

@@ -13,7 +13,7 @@ from stele.rules.errors import RuleBroken
 from stele.rules.system import Owner, check_context_free, check_file_ended, kind_of_id
 from stele.rules.table import Table
 from stele.verify import shape
-from stele.verify.approvals import ApprovalHistory
+from stele.verify.approval_history import ApprovalHistory
 from stele.verify.catalogue import rules_checked
 from stele.verify.store import Map, Store
 

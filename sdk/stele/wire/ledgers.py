@@ -8,8 +8,7 @@ from msgspec import Meta
 
 from stele.query.plan.observed import Observed
 from stele.rules.declaration import Declaration
-from stele.rules.labels import label_texts
-from stele.rules.sql import Sql
+from stele.rules.sql import Sql, label_texts
 from stele.wire.journal import Departure
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 

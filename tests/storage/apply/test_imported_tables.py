@@ -16,7 +16,7 @@ from stele.format.hold import release_key, release_text
 from stele.format.signed_write import Approvals
 from stele.format.signing import sign_statement
 from stele.rules.erasure import DAY_US
-from stele.verify.approvals import ApprovalHistory
+from stele.verify.approval_history import ApprovalHistory
 from stele.verify.shape import Leaf
 from storage import keys, limits
 from storage.approval_requests import Wanted, decode_request

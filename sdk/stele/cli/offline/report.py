@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from stele.cli.process.exits import InputError
 from stele.format.names import table_name
-from stele.rules.labels import label_texts
+from stele.rules.sql import label_texts
 from stele.verify import shape
 from stele.verify.attachment import files_in
 from stele.verify.corrections import named_corrections
