@@ -7,10 +7,10 @@ note parsing. Every failure raises a `VerificationError`.
 # Start at `proof`, which verifies one document. The other modules are:
 # - Foundations: merkle, state_map, note, checkpoint, origin, evidence, *shape, newer, errors, limits.
 # - Trust: policy, key_history, succession, former_keys, witness, timestamp*.
-# - Single facts: document, entry, attachment, authors, index_range, answer*, statement_proof.
+# - Single facts: document, entry, attachment, authors, approvals, index_range, answer*, statement_proof.
 # - Files: receipt, tlog_proof, erasure_list, disclosure.
-# - Whole journals: export and chain, with history, contents, catalogue, approvals, erasures, lifetimes,
-#   corrections, withheld, replaced_puts, index_roots and index_replay.
+# - Whole journals: export and chain, with history, contents, catalogue, approval_history, erasures,
+#   lifetimes, corrections, withheld, replaced_puts, index_roots and index_replay.
 #   saved_chain and store keep their state.
 
 from typing import TYPE_CHECKING
