@@ -216,7 +216,8 @@ def test_an_imported_ledger_takes_the_lists_of_its_original(stele, books, policy
 
 
 def test_the_retention_of_a_table_whose_name_an_earlier_version_reused(alone, tmp_path, monkeypatch):
-    monkeypatch.setattr("storage.store.check_name_free", lambda *_: None)
+    for module in ("storage.store", "node.service.schema.steps"):
+        monkeypatch.setattr(f"{module}.check_name_free", lambda *_: None)
     with ServedNode(tmp_path) as node, BlockingClient(node.url) as client:
         monkeypatch.setenv("STELE_ENDPOINTS", node.url)
         client.create_ledger("l")
