@@ -136,7 +136,7 @@ class LockTable:
         return any(self._blockers(holder, lock))
 
     def _would_deadlock(self, holder: _Holder, lock: Lock) -> bool:
-        if not holder.held:  # Nobody waits for it.
+        if not holder.held:  # No other session waits for this holder.
             return False
         seen: set[_Holder] = set()
         rest = [*self._blockers(holder, lock)]

@@ -51,7 +51,7 @@ Every replica applies a transaction without a pause, which must stay well below 
 """
 
 TRANSACTION_ROWS_ASSURED: Final = 1_000
-"""A transaction can have this many writes whatever indexes its tables have."""
+"""A transaction can have this many writes, regardless of its tables' indexes."""
 
 BATCH_TRANSACTIONS_MAX = 1_000
 """Independent transactions in one request."""

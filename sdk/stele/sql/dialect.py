@@ -46,7 +46,7 @@ class _Execution(DefaultExecutionContext):
         self.execution_options = self.execution_options.union({"preserve_rowcount": True})
         connection = _driver_of(self.root_connection)
         if self.compiled is not None and isinstance(self.compiled.statement, DropTable):
-            connection.begin()  # pandas replaces a table in whatever transaction it is given.
+            connection.begin()  # pandas replaces a table within the caller's transaction.
         elif self._begins_implicitly:
             connection._is_begun = False  # A program that has begun no transaction may never commit.
 

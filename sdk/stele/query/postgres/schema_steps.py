@@ -116,7 +116,7 @@ class Run(msgspec.Struct, frozen=True, tag=True):
 
 
 class Unused(msgspec.Struct, frozen=True, tag=True):
-    """Require at the commit that nobody else has written to a table that has never had a row."""
+    """Require at the commit that an unused table has had no row from another transaction."""
 
     table: str
 
