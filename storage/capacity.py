@@ -41,7 +41,9 @@ def counted(command: Transact, operations: Sequence[Operation]) -> Sequence[Oper
     return [*operations, *command.system] if command.system else operations
 
 
-def table_refusal(state: LedgerState, entry: TableEntry, seq: int, legacy: Legacy) -> Refused | None:
+def table_refusal(
+    state: LedgerState, entry: TableEntry, seq: int, legacy: Legacy, *, has_few_indexes: bool = False
+) -> Refused | None:
     """Refuse a table definition that exceeds the limit on tables, holds or indexes; None if it is valid.
 
     Also refuses an invalid index that block `seq` would create.
@@ -52,9 +54,9 @@ def table_refusal(state: LedgerState, entry: TableEntry, seq: int, legacy: Legac
     most = limits.HOLDS_PER_TABLE_MAX + (0 if legacy.reserves_no_holds else limits.HOLDS_RESERVED)
     if sum(not is_replaced(each, entry.holds[-1:]) for each in entry.holds) > most:
         return Refused("rule-refused", f"the table has {most} holds, the most it can have: release one first")
-    if len(entry.indexes) > limits.INDEXES_PER_TABLE_MAX:
-        detail = f"table {entry.name!r} has {limits.INDEXES_PER_TABLE_MAX} indexes, the most it can have"
-        return Refused("index-limit", detail)
+    most = limits.LEGACY_INDEXES_PER_TABLE_MAX if has_few_indexes else limits.INDEXES_PER_TABLE_MAX
+    if len(entry.indexes) > most:
+        return Refused("index-limit", f"table {entry.name!r} has {most} indexes, the most it can have")
     try:
         for index in entry.indexes:
             if index.created_seq == seq:

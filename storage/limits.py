@@ -124,7 +124,10 @@ EXPIRY_ROWS_MAX = 500
 SCAN_SIZE_BYTES_MAX = 8 << 20
 """The most content that one read call may return. A single revision may exceed this limit."""
 
-INDEXES_PER_TABLE_MAX = 16
+INDEXES_PER_TABLE_MAX = 64
+LEGACY_INDEXES_PER_TABLE_MAX = 16
+"""The same while `Legacy.has_few_indexes`."""
+
 INDEX_FIELDS_MAX = 8
 INDEX_FIELD_LENGTH_MAX = index_layout.INDEX_FIELD_LENGTH_MAX
 """Characters of the path to a field."""

@@ -115,8 +115,9 @@ def change_entry(
         return Refused(error.code, str(error))
     except InvalidSignedWrite as error:
         return Refused("rule-refused", str(error))
-    refused = table_refusal(state, entry, state.size, transition.legacy)
-    if isinstance(command, PlaceHold) and not transition.legacy.reserves_no_holds:
+    legacy = transition.legacy
+    refused = table_refusal(state, entry, state.size, legacy, has_few_indexes=legacy.has_few_indexes)
+    if isinstance(command, PlaceHold) and not legacy.reserves_no_holds:
         present = opened_holds(entry.holds[:-1], partial(transition.block, state))
         refused = refused or hold_refusal([*present, *placed])
     if isinstance(command, SetApprovals) and command.signed is not None:

@@ -299,7 +299,7 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     if root.hex() != header.revision_root:
         raise BlockInvalid(f"the revisions of block {header.seq} are not those that its header names")
     checked = _checked(state, transition, header, block)
-    if any(table.name == CATALOGUE_TABLE and _has_sql(each.payload) for table, _, each in checked):
+    if any(table.name == CATALOGUE_TABLE and _is_newer(each.payload) for table, _, each in checked):
         _check_upgraded(transition, header)
     tx = bytes.fromhex(header.tx)
     stored = rows.transaction_block(
@@ -332,8 +332,10 @@ def _transaction(state: LedgerState, transition: Transition, header: Header, blo
     write_changes(state, transition, changes, header.seq)
 
 
-def _has_sql(entry: bytes) -> bool:
-    return "sql" in msgspec.json.decode(entry)  # Older members refuse even a null.
+def _is_newer(entry: bytes) -> bool:
+    """Whether members of the last release refuse a table's entry. They refuse even a null as `sql`."""
+    members = msgspec.json.decode(entry)
+    return "sql" in members or len(members.get("indexes", ())) > limits.LEGACY_INDEXES_PER_TABLE_MAX
 
 
 def _checked(

@@ -66,7 +66,10 @@ last write. A source's position does not keep a transaction's context.
 """
 
 STEPS_VERSION = 15
-"""Transactions of definitions and writes, or of over 1,000 rows, and the member `sql` of a table's entry."""
+"""Transactions of definitions and writes, or of over 1,000 rows, and the member `sql` of a table's entry.
+
+A table has up to 64 indexes.
+"""
 
 LATEST_VERSION = STEPS_VERSION
 """The version whose commands and fields this code knows."""

@@ -85,8 +85,9 @@ class Legacy:
         """
         self.has_small_transactions = version < STEPS_VERSION
         """Whether an entry's budgets for conditions and contexts suit only transactions of 1,000 rows."""
+        self.has_few_indexes = version < STEPS_VERSION
         self.imports_no_steps = version < STEPS_VERSION
-        """Whether an import refuses blocks that share a transaction, and entries with `sql`."""
+        """Whether an import refuses blocks that share a transaction, and newer kinds of entries."""
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE
         for waiver, refused_from in _IMPORTED_BEFORE.items():
             if version < refused_from:

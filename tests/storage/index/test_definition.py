@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
+from chaos.simulation.disk import Fate, SimulatedDisk
 from stele.format.index_keys import encode
 from stele.query.values.names import fold
 from stele.rules import index_layout
 from stele.rules.index_layout import Document, IndexInvalid, key_of, parse_field
 from storage import limits
+from storage.apply.machine import LedgerMachine
+from storage.commands import Import, RequireVersion
 from storage.index.definition import check
 from storage.outcomes import Committed, Refused
-from tests.storage.index.replica import Replica
+from storage.versions.command_versions import COUNTERS_VERSION, STEPS_VERSION
+from tests.storage.index.replica import LEDGER, Replica
 
 
 @pytest.mark.parametrize(
@@ -70,19 +76,31 @@ def test_missing_fields_take_one_pass_through_a_document(monkeypatch: pytest.Mon
     assert len(folded) < 1_300
 
 
-def test_a_table_has_a_limited_number_of_indexes() -> None:
+@pytest.mark.parametrize(("version", "most"), [(COUNTERS_VERSION, 16), (STEPS_VERSION, 64)])
+def test_a_table_has_a_limited_number_of_indexes(version: int, most: int) -> None:
     replica = Replica()
-    for number in range(limits.INDEXES_PER_TABLE_MAX):
+    replica.apply(RequireVersion(version))
+    for number in range(most):
         (outcome,) = replica.apply(replica.create_index(f"i{number}", f"f{number}"))
         assert isinstance(outcome, Committed)
     (refused,) = replica.apply(replica.create_index("more", "a"))
     assert isinstance(refused, Refused)
-    assert (refused.reason, "has 16 indexes" in refused.detail) == ("index-limit", True)
+    assert (refused.reason, f"has {most} indexes" in refused.detail) == ("index-limit", True)
     replica.apply(replica.drop_index("i3"))
     (outcome,) = replica.apply(replica.create_index("more", "a"))
     assert isinstance(outcome, Committed)
     replica.restart()
-    assert len(replica.view().indexes("cars")) == limits.INDEXES_PER_TABLE_MAX
+    assert len(replica.view().indexes("cars")) == most
+
+
+@pytest.mark.parametrize("version", [COUNTERS_VERSION, STEPS_VERSION])
+def test_an_import_of_many_indexes_waits_for_all_nodes(version: int) -> None:
+    source, target = Replica(), Replica()
+    source.apply(RequireVersion(STEPS_VERSION), *[source.create_index(f"i{n}", f"f{n}") for n in range(17)])
+    target.machine = LedgerMachine(SimulatedDisk(random.Random(1), lambda synced, deletes: Fate.DONE))
+    blocks = tuple(map(source.exported, range(source.state.size)))
+    _, outcome = target.apply(RequireVersion(version), Import(LEDGER, blocks))
+    assert isinstance(outcome, Refused) == (version == COUNTERS_VERSION)
 
 
 def test_values_that_are_too_large_are_refused() -> None:
