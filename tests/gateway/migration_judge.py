@@ -30,12 +30,12 @@ SCHEMA = (
 OWN = "c.relnamespace = 'public'::regnamespace AND c.relname IN ('ta', 'tb', 'tc', 'td')"
 OF_COLUMNS = (
     "SELECT table_name, column_name, data_type, is_nullable = 'YES', "
-    "coalesce(column_default, 'NULL') LIKE 'NULL%' "  # PostgreSQL lists DEFAULT NULL of a numeric(6,2).
+    "nullif(column_default, 'NULL::numeric') "  # PostgreSQL lists DEFAULT NULL of a numeric(6,2).
     "FROM information_schema.columns WHERE table_schema = 'public' ORDER BY table_name, ordinal_position"
 )
 OF_INDEXES = "SELECT tablename, indexname, indexdef FROM pg_indexes WHERE schemaname = 'public' ORDER BY 1, 2"
 OF_CONSTRAINTS = (
-    "SELECT c.relname, conname, CASE contype WHEN 'c' THEN '' ELSE pg_get_constraintdef(k.oid) END "
+    "SELECT c.relname, conname, pg_get_constraintdef(k.oid) "
     f"FROM pg_constraint k JOIN pg_class c ON c.oid = k.conrelid WHERE {OWN} ORDER BY 1, 2"
 )
 OF_COMMENTS = (
@@ -64,7 +64,8 @@ DEFINITIONS = {
     "ALTER TABLE {table} ADD FOREIGN KEY ({number}) {references}": 3,
     "ALTER TABLE {table} DROP CONSTRAINT {constraint}": 2,
     "ALTER TABLE {table} RENAME CONSTRAINT {constraint} TO {new_index}": 1,
-    "CREATE INDEX {new_index} ON {table} ({column})": 4,
+    "CREATE INDEX {new_index} ON {table} ({column})": 3,
+    "CREATE INDEX {new_index} ON {table} ({column} DESC)": 1,
     "CREATE UNIQUE INDEX {new_index} ON {table} ({column})": 1,
     "ALTER INDEX {index} RENAME TO {new_index}": 1,
     "DROP INDEX {index}": 2,

@@ -37,6 +37,9 @@ class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     label: str = ""
     comment: str = ""
     constraint_comment: str = ""
+    options: tuple[str, ...] = ()
+    """For each column, its operator class and direction, as in `text_pattern_ops DESC`. Only the catalogue
+    shows them, because an index serves both directions, and texts have one order."""
 
 
 class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

@@ -92,7 +92,9 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "pg_encoding_to_char(int4) name": "CASE {0} WHEN 6 THEN 'UTF8' ELSE error('unknown encoding') END",
     "pg_function_is_visible(oid) bool": "true",
     "pg_get_constraintdef(oid) text": lookup("constraint", "{0}"),
-    "pg_get_constraintdef(oid bool) text": lookup("constraint", "{0}"),
+    "pg_get_constraintdef(oid bool) text": (
+        f"coalesce(if({{1}}, {lookup('pretty constraint', '{0}')}, NULL), {lookup('constraint', '{0}')})"
+    ),
     "pg_get_expr(pg_node_tree oid) text": "{0}",
     "pg_get_expr(pg_node_tree oid bool) text": "{0}",
     "pg_get_indexdef(oid) text": lookup("index", "{0}"),

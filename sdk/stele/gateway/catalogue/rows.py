@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from stele.client.schema.labels import as_labelled
 from stele.gateway.catalogue.messages import Contents
 from stele.gateway.catalogue.relations import RELATIONS
+from stele.gateway.catalogue.spelling import ConditionPrinter, default_text
 from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output
-from stele.query.postgres.default_times import as_shown
 from stele.query.postgres.identity import MAXIMA, sequence_name
 from stele.query.postgres.key_names import (
     code_of,
@@ -24,7 +24,6 @@ from stele.query.postgres.key_names import (
 )
 from stele.query.postgres.quoting import KEYWORDS, quote_ident
 from stele.query.postgres.types import JSONB, TEXT, Type, of_column
-from stele.rules.conditions import condition_text
 from stele.rules.declaration import Condition, Declaration, Field
 from stele.rules.field_notes import Identity
 from stele.rules.index_layout import parse_field
@@ -99,6 +98,7 @@ class Rows:
         self.relations: dict[tuple[str, str], int] = {}
         """OIDs by schema and name."""
         self._taken: set[int] = set()
+        self._zone_name = contents.settings.get("TimeZone", "UTC")
         self._add_system()
         self._add_types()
         oldest_first = sorted(contents.tables, key=lambda each: each.created_seq)
@@ -213,7 +213,7 @@ class Rows:
 
     def _default(self, table: TableInfo, field: Field) -> str:
         if (identity := field.notes.identity) is None:
-            return as_shown(field, self.contents.settings.get("TimeZone", "UTC")).plain_default
+            return default_text(field, self._zone_name)
         schema = "" if "public" in self.contents.schemas else "public."
         sequence = quote_ident(sequence_name(table.name, field.name, table.sql)).replace("'", "''")
         return f"nextval('{schema}{sequence}'::regclass)" if identity.kind == "serial" else ""
@@ -309,19 +309,23 @@ class Rows:
             relam=_BTREE,
             relpages=1,
         )
+        options = table.sql.index(name).options or [""] * len(paths)
         self._add(
             "pg_index", indexrelid=oid, indrelid=table.oid, indnatts=len(paths), indnkeyatts=len(paths),
             indisunique=unique, indisprimary=oid == table.key_oid, indimmediate=True, indisvalid=valid,
             indisready=True, indislive=True, indkey=numbers, indclass=[0] * len(paths),
-            indcollation=[_collation(each.type.name) for each in columns], indoption=[0] * len(paths),
+            indcollation=[_collation(each.type.name) for each in columns],
+            indoption=[*map(_option_bits, options)],
             indexprs=", ".join(part for part, each in zip(parts, numbers, strict=True) if not each) or None,
         )  # fmt: skip
         self._describe("pg_class", oid, table.sql.index(name).comment)
         start = f"CREATE {'UNIQUE ' * unique}INDEX {quote_ident(name)} ON"
         enclosed = [part if each else f"({part})" for part, each in zip(parts, numbers, strict=True)]
-        definition = f"{start} public.{quote_ident(table.info.name)} USING btree ({', '.join(enclosed)})"
+        definition = (
+            f"{start} public.{quote_ident(table.info.name)} USING btree ({_joined(enclosed, options)})"
+        )
         self.texts["index", oid, 0] = definition
-        self.texts["index", oid, -1] = f"{start} {self._shown(table)} USING btree ({', '.join(parts)})"
+        self.texts["index", oid, -1] = f"{start} {self._shown(table)} USING btree ({_joined(parts, options)})"
         self.texts |= {("index", oid, number): part for number, part in enumerate(parts, 1)}
         self._add(
             "pg_indexes", schemaname="public", tablename=table.info.name, indexname=name, indexdef=definition
@@ -338,8 +342,10 @@ class Rows:
                 oid = self.relations["public", index.name]
                 self._add_constraint(table, index.name, "u", f"({_listed(names)})", names, conindid=oid)
         for check in declaration.checks:
-            text = f"({condition_text(check.condition, declaration.fields, quote_ident)})"
-            self._add_constraint(table, check.name, "c", text, [*dict.fromkeys(_columns_in(check.condition))])
+            text, pretty = self._condition_texts(table, check.condition)
+            columns = [*dict.fromkeys(_columns_in(check.condition))]
+            oid = self._add_constraint(table, check.name, "c", f"({text})", columns, conbin=text)
+            self.texts["pretty constraint", oid, 0] = f"CHECK ({pretty})"
         for reference in keys_of(table.info):
             target, names = self._tables.get(reference.table), [each[0] for each in reference.fields]
             # A foreign key needs whole columns, and a target with as many that the principal may read.
@@ -354,9 +360,15 @@ class Rows:
                 condeferrable=key.deferrable, condeferred=key.deferred,
             )  # fmt: skip
 
+    def _condition_texts(self, table: _Table, condition: Condition) -> list[str]:
+        """A condition with all parentheses, and with the fewest."""
+        fields = (table.info.declaration or Declaration()).fields
+        printers = [ConditionPrinter(fields, self._zone_name, is_pretty=each) for each in (False, True)]
+        return [each.text(condition) for each in printers]
+
     def _add_constraint(
         self, table: _Table, name: str, kind: str, text: str, columns: Sequence[str], **more: Any
-    ) -> None:
+    ) -> int:
         oid = self._oid(table.info.id, kind, name)
         comment = dict(table.sql.constraint_comments).get(name, "")
         self._describe(
@@ -368,7 +380,7 @@ class Rows:
         self._add(
             "pg_constraint", oid=oid, conname=name, connamespace=_PUBLIC, contype=kind, convalidated=True,
             conrelid=table.oid, conislocal=True, connoinherit=kind != "c", conkey=table.numbers(columns),
-            conbin=text if kind == "c" else None, **more,
+            **more,
         )  # fmt: skip
         place = self._place(table) | {
             "constraint_catalog": self.contents.database,
@@ -385,6 +397,7 @@ class Rows:
                 "key_column_usage", **place, column_name=column, ordinal_position=number,
                 position_in_unique_constraint=number if kind == "f" else None,
             )  # fmt: skip
+        return oid
 
 
 def _identity_columns(column: _Column) -> Row:
@@ -398,6 +411,15 @@ def _identity_columns(column: _Column) -> Row:
 
 def _listed(names: Sequence[str]) -> str:
     return ", ".join(map(quote_ident, names))
+
+
+def _joined(parts: Sequence[str], options: Sequence[str]) -> str:
+    return ", ".join(f"{part} {option}".rstrip() for part, option in zip(parts, options, strict=True))
+
+
+def _option_bits(option: str) -> int:
+    """A column's value in `indoption`: 1 for DESC, plus 2 for NULLS FIRST."""
+    return ("DESC" in option) + 2 * option.endswith(("DESC", "FIRST"))
 
 
 def _path_text(path: tuple[str, ...]) -> str:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import time
 from decimal import Decimal
 from math import inf
@@ -39,6 +40,24 @@ _INTEGER_DIGITS = {"int2": 5, "int4": 10, "int8": 19}
 class _Analyzer(ExpressionAnalyzer):
     def query(self, node: syntax.Query, scope: Scope, *, keeps_unknown: bool = False) -> Relation:
         raise Invalid(NOT_SUPPORTED, "cannot use subquery in check constraint", node.at)
+
+    def expression(self, node: syntax.Node, scope: Scope) -> Typed:
+        return super().expression(_as_list(node), scope)
+
+
+def _as_list(node: syntax.Node) -> syntax.Node:
+    """Turn `= ANY (ARRAY[…])` back into IN, and `<> ALL` into NOT IN. Dumps have these spellings."""
+    if not isinstance(node, syntax.Quantified) or node.operator != ("<>" if node.is_all else "="):
+        return node
+    match node.among:
+        case syntax.Array(items) if items:
+            pass
+        case syntax.Cast(syntax.Array(items), name) if items and name.is_array:
+            items = tuple([syntax.Cast(each, replace(name, is_array=False), at=each.at) for each in items])
+        case _:
+            return node
+    found = syntax.InList(node.operand, items, at=node.at)
+    return syntax.Logic("NOT", (found,), at=node.at) if node.is_all else found
 
 
 def condition_of(node: syntax.Node, table: str, fields: Mapping[str, Field]) -> Condition:

@@ -19,21 +19,14 @@ def as_defined(field: Field) -> Field:
 
 def as_applied(field: Field) -> Field:
     """Add a UTC offset to a stored DEFAULT's time, so the session's zone cannot shift it. Raises Invalid."""
-    return field if zones.session() is UTC else _restated(field, "UTC")
-
-
-def as_shown(field: Field, zone_name: str) -> Field:
-    """A stored field as the catalogue prints it in a time zone. Raises Invalid."""
-    return field if zone_name == "UTC" else _restated(field, zone_name)
-
-
-def _restated(field: Field, zone_name: str) -> Field:
+    if zones.session() is UTC:
+        return field
     with zones.planning_in("UTC"):
-        return _with_offset(field, zone_name)
+        return _with_offset(field)
 
 
-def _with_offset(field: Field, zone_name: str = "UTC") -> Field:
-    """Parse the DEFAULT's timestamptz literal in the session's zone, and rewrite it in `zone_name`."""
+def _with_offset(field: Field) -> Field:
+    """Parse the DEFAULT's timestamptz literal in the session's zone, and rewrite it in UTC."""
     parser = ExpressionParser(field.plain_default or "NULL")
     node, type_ = parser.expression(), of_field(field).bare
     while isinstance(node, syntax.Cast):
@@ -43,7 +36,7 @@ def _with_offset(field: Field, zone_name: str = "UTC") -> Field:
     if type_.element != TIMESTAMPTZ or not isinstance(node, syntax.Constant) or type(node.value) is not str:
         return field
     value = cast("Literal_", casts.coerce(Typed(Literal_(node.value), UNKNOWN), type_).node).value
-    with zones.planning_in(zone_name):
+    with zones.planning_in("UTC"):
         literal = text_forms.writer(type_)(value)
     end = next(each.at for each in parser.tokens if each.at > node.at)
     return field.with_default(f"{parser.text[: node.at]}'{literal}' {parser.text[end:]}".strip())

@@ -16,7 +16,15 @@ from stele.query.postgres.drops import drop_tables
 from stele.query.postgres.identity import MAXIMA, WIDENING, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.key_names import ACTIONS, key_name
-from stele.query.postgres.relations import exists, missing, relations_named, relations_of, table_named
+from stele.query.postgres.long_names import with_names_cut
+from stele.query.postgres.relations import (
+    all_names,
+    exists,
+    missing,
+    relations_named,
+    relations_of,
+    table_named,
+)
 from stele.query.postgres.renames import label_notices, rename_column, rename_constraint, rename_relation
 from stele.query.postgres.schema_steps import SchemaSteps, Step
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, Unparsable
@@ -66,6 +74,7 @@ class DefinitionParser(IdentityParser):
     def __init__(self, text: str, tables: Iterable[Table], taken: Iterable[str] = ()) -> None:
         super().__init__(text)
         self._tables = {each.name: each for each in tables if not each.is_dropped}
+        self.tokens = with_names_cut(self.tokens, partial(all_names, self._tables.values()), is_defining=True)
         self._taken = {*self._tables, *taken}
         self._constraints: list[Callable[[], None]] = []
         """Callbacks that add constraints, primary key first. They run last: they may name later columns."""
@@ -466,12 +475,12 @@ class DefinitionParser(IdentityParser):
         draft = self._draft(self.table_name())
         if self.take("USING") and not self.take("BTREE"):
             raise self.unsupported("an index method other than btree")
-        columns = self.enclosed(lambda: self._indexed(draft))
+        columns, options = zip(*self.enclosed(lambda: self._indexed(draft)), strict=True)
         self._refuse("INCLUDE", "NULLS", "WITH", "TABLESPACE", "WHERE")
         if name is not None and is_optional and name.text in relations_of(self._tables):
             self._ignore_index(draft, name.text, [each.text for each in columns], is_unique)
             return []
-        draft.add_index(name, columns, is_unique)
+        draft.add_index(name, columns, is_unique, options=options)
         return draft.alteration()
 
     def _ignore_index(self, draft: TableDraft, name: str, columns: list[str], is_unique: bool) -> None:
@@ -486,17 +495,22 @@ class DefinitionParser(IdentityParser):
             wanted = f"{'unique' if is_unique else 'plain'} index on {table.label} ({', '.join(columns)})"
             self.warnings.append(ignored(f"relation {name!r}", f"it is not a {wanted}"))
 
-    def _indexed(self, draft: TableDraft) -> Identifier:
+    def _indexed(self, draft: TableDraft) -> tuple[Identifier, str]:
+        """Parse a column of an index, and its options as in `SqlIndex`."""
         if self.next_is("(") or self.next_is("(", ahead=1):
             raise self.unsupported("an index on an expression")
         name = self.name()
         # With the C collation, these operator classes have the order of the usual ones.
-        if self.take("TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS") and draft.column_type(name) not in _TEXTS:
+        operators = self.take("TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS")
+        if operators and draft.column_type(name) not in _TEXTS:
             raise self.error(WRONG_TYPE, "the operator class takes only text and varchar", name.at)
-        self.take("ASC", "DESC")
-        if self.take("NULLS"):
-            self.need("FIRST", "LAST")
-        return name
+        options = [operators.value] if operators else []
+        if not self.take("ASC") and self.take("DESC"):
+            options.append("DESC")
+        usual = "FIRST" if "DESC" in options else "LAST"
+        if self.take("NULLS") and (nulls := self.need("FIRST", "LAST").word) != usual:
+            options.append(f"NULLS {nulls}")
+        return name, " ".join(options)
 
     def _drop_indexes(self) -> list[Step]:
         self.take("CONCURRENTLY")

@@ -11,7 +11,8 @@ from stele.query.postgres.sqlstates import Invalid
 from stele.query.postgres.syntax import Identifier
 from stele.query.syntax.schema import Table
 from stele.rules.declaration import Declaration
-from stele.rules.labels import table_labelled
+from stele.rules.labels import columns_by_label, table_labelled
+from stele.rules.sql import constraint_names
 
 Tables = Mapping[str, Table]
 """The tables that are visible to the client who sent the statement, by stored name."""
@@ -58,6 +59,16 @@ def relations_named(tables: Tables, label: str) -> list[Relation]:
 def relations_of(tables: Tables) -> set[str]:
     """The labels of all relations."""
     return {each.label for each in relations_in(tables.values())}
+
+
+def all_names(tables: Iterable[Table]) -> set[str]:
+    """The labels of the tables and of their indexes, sequences, columns and constraints."""
+    found = set()
+    for table in tables:
+        found |= {each.label for each in relations_in([table])}
+        found |= {*columns_by_label(table.declaration, table.sql)}
+        found |= constraint_names(table.declaration or Declaration(), table.sql)
+    return found
 
 
 def table_named(tables: Tables, name: Identifier) -> Table:

@@ -24,7 +24,9 @@ from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.counter_functions import check_changes
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.key_commands import key_command
+from stele.query.postgres.long_names import with_names_cut
 from stele.query.postgres.queries import QueryAnalyzer
+from stele.query.postgres.relations import all_names
 from stele.query.postgres.scopes import Column, Scope, column_key
 from stele.query.postgres.sqlstates import Failed
 from stele.query.postgres.tokens import CHANGING_COUNTERS, calls
@@ -114,6 +116,7 @@ def plan(
 def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> PostgresPlan:
     text, tables, writable = analyzer.text, analyzer.tables, analyzer.writable
     parser = _parser(text)
+    parser.tokens = with_names_cut(parser.tokens, partial(all_names, analyzer.schemas.values()))
     if parser.next_is(*_DEFINING):
         steps, tag = key_command(parser, analyzer.schemas) or definition(
             text, analyzer.schemas.values(), analyzer.declarations

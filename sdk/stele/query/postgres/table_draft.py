@@ -10,7 +10,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.postgres import syntax, zones
 from stele.query.postgres.added_columns import UNEVALUATED, before_rewrite, gives_value, is_volatile, rewrite
 from stele.query.postgres.checks import condition_of
@@ -18,6 +17,7 @@ from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import MAXIMA, sequence_name, with_identity
 from stele.query.postgres.key_names import key_name
+from stele.query.postgres.long_names import generated_name
 from stele.query.postgres.relations import Tables, exists, relations_of, table_named
 from stele.query.postgres.schema_steps import (
     Redeclare,
@@ -215,9 +215,9 @@ class TableDraft:
     # Constraints and indexes.
 
     def _free_name(self, columns: Iterable[str], suffix: str, taken: Collection[str]) -> str:
-        stem = "_".join([self.label, *columns])
-        names = (f"_{suffix}{number or ''}" for number in count())
-        return next(name for end in names if (name := stem[: NAME_LENGTH_MAX - len(end)] + end) not in taken)
+        joined = "_".join(columns)
+        names = (generated_name(self.label, joined, f"{suffix}{number or ''}") for number in count())
+        return next(each for each in names if each not in taken)
 
     def _constraint_name(self, name: Identifier | None, columns: Iterable[str], suffix: str) -> str:
         taken = {each.name for each in (*self.declared.checks, *keys_of(self.entry))}
@@ -250,13 +250,13 @@ class TableDraft:
         if name is not None and name.text in self._relations:
             raise exists(name)
         label = self._free_name((), "pkey", self._relations) if name is None else name.text
-        stored = self._new_index(label, [each.name for each in self.table.indexes])
+        stored = self._new_index(label, label, [each.name for each in self.table.indexes])
         note = "" if stored == key_name(self.table.name, None) else stored
         self._put(self.column(columns[0]).with_note("key", note))
 
-    def _new_index(self, label: str, taken: Collection[str]) -> str:
-        """Take a label for an index or the primary key, and return its stored name."""
-        stored = free_name(label, taken) if label in taken else label
+    def _new_index(self, label: str, wanted: str, taken: Collection[str]) -> str:
+        """Take a label for an index or the primary key, and return a stored name like `wanted`."""
+        stored = free_name(wanted, taken) if wanted in taken else wanted
         self.sql = self.sql.without_index(stored)
         self.label_index(stored, label)
         self._relations.add(label)
@@ -319,19 +319,19 @@ class TableDraft:
         unique: bool,
         *,
         is_constraint: bool = False,
+        options: Sequence[str] = (),
     ) -> None:
         names = self._listed(columns)
         if name is not None and name.text in self._relations:
             raise exists(name)
         suffix = "key" if is_constraint else "idx"
-        words = [
-            re.sub(r"[^A-Za-z0-9_-]", "_", each.text) for each in columns
-        ]  # Indexes have stricter names.
+        words = [each.text for each in columns]
         label = self._free_name(words, suffix, self._relations) if name is None else name.text
         taken = [each.name for each in self.table.indexes if each.name not in self._dropped]
         taken += [each.name for each in self._created]
         taken += [key_name(self.table.name, self.declared)] if self.declared.primary_key else []
-        text = self._new_index(label, taken)
+        text = self._new_index(label, re.sub(r"^-|[^A-Za-z0-9_-]", "_", label), taken)
+        self.sql = self.sql.with_index(text, options=tuple(options) if any(options) else ())
         if is_constraint:
             self._unique[text] = names[0]
         self._created.append(CreateIndex(self.table.name, text, tuple(map(quoted, names)), unique))
@@ -370,9 +370,7 @@ class TableDraft:
         }
         for label, each in self.columns.items():
             if each.notes.identity and each.name not in known:
-                name = sequence_name(self.label, label)
-                name = self._free_name([label], "seq", self._relations) if name in self._relations else name
-                self.name_sequence(each.name, name)
+                self.name_sequence(each.name, self._free_name([label], "seq", self._relations))
 
     def lacking_indexes(self, table: Table) -> list[str]:
         """The new unique constraints for which an existing table has no index."""
