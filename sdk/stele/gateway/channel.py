@@ -9,10 +9,12 @@ from pygwire.messages import BackendMessage, ErrorResponse, NoticeResponse
 
 from stele.gateway import limits
 from stele.gateway.errors import LIMIT_EXCEEDED, PROTOCOL_VIOLATION, Fatal, Refusal
+from stele.gateway.messages import is_valid
 
 _HEADER_SIZE_BYTES = 5
 _READ_SIZE_BYTES = 64 << 10
-_COPY_DATA_SIZE_BYTES_MAX = 1 << 30
+_FRAME_SIZE_BYTES_MAX = 1 << 30
+"""As in PostgreSQL, a larger length is taken for a broken stream, and ends the connection."""
 _LINGER_S = 1.0
 _ERROR_LENGTH_MAX = 4_096
 
@@ -28,6 +30,11 @@ class Channel:
         self._reader, self._writer = reader, writer
         self._input, self._output = bytearray(), bytearray()
         self.is_encrypted = False
+
+    @property
+    def peer(self) -> str:
+        """The client's address, for the log."""
+        return ":".join(map(str, (self._writer.get_extra_info("peername") or ["unknown"])[:2]))
 
     async def _fill(self, size_bytes: int) -> None:
         if len(self._input) >= size_bytes:
@@ -79,7 +86,41 @@ class Channel:
 
     async def next_size_bytes(self) -> int:
         """The size of the next message, which stays unread."""
-        return await self._size_bytes(_HEADER_SIZE_BYTES, limits.MESSAGE_SIZE_BYTES_MAX)
+        return await self._size_bytes(_HEADER_SIZE_BYTES, _FRAME_SIZE_BYTES_MAX)
+
+    async def is_sync_next(self) -> bool:
+        """Whether only Close and Flush precede the next Sync. All of them stay unread.
+
+        After a Flush the client may wait for output, so only messages that have arrived count.
+        """
+        start, may_wait = 0, True
+        while True:
+            if may_wait and len(self._input) == start:
+                await self._read()
+            kind = self._input[start : start + 1].decode("latin-1")
+            if kind not in ("C", "H"):
+                return kind == "S"
+            content_start = start + _HEADER_SIZE_BYTES
+            if (
+                end := await self._size_bytes(content_start, _FRAME_SIZE_BYTES_MAX)
+            ) > limits.SMALL_SIZE_BYTES:
+                return False
+            await self._fill(end)
+            if not is_valid(kind, bytes(self._input[content_start:end])):
+                return False
+            start, may_wait = end, may_wait and kind == "C"
+
+    async def skip_oversized(self) -> Refusal | None:
+        """Discard the next message if it is too large, and return the error for it."""
+        size_bytes = await self.next_size_bytes() - _HEADER_SIZE_BYTES
+        if size_bytes <= limits.MESSAGE_SIZE_BYTES_MAX:
+            return None
+        await self.skip()
+        return Refusal(
+            LIMIT_EXCEEDED,
+            f"a statement or its values may have {limits.MESSAGE_SIZE_BYTES_MAX} bytes, not {size_bytes}: "
+            "send fewer or smaller values in one statement",
+        )
 
     async def skip(self) -> None:
         """Discard the next message without holding all of it in memory."""
@@ -97,7 +138,7 @@ class Channel:
 
     async def receive_copy_data(self) -> bytes:
         """The data of the next CopyData messages, as far as it has arrived. They may have any size."""
-        end = await self._size_bytes(_HEADER_SIZE_BYTES, _COPY_DATA_SIZE_BYTES_MAX)
+        end = await self._size_bytes(_HEADER_SIZE_BYTES, _FRAME_SIZE_BYTES_MAX)
         await self._fill(min(end, _READ_SIZE_BYTES))
         held, pieces, start = self._input, [], 0
         if end > len(held):  # The rest becomes a message of its own, so that any reader can go on.

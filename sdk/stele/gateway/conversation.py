@@ -115,10 +115,12 @@ class Conversation:
             raise Fatal("25P03", "terminating connection due to idle-in-transaction timeout") from None
 
     async def _receive_within_budget(self) -> tuple[str, bytes | Refusal]:
-        """Read a message's kind and content. Skip a message over the budget: its content is a Refusal."""
+        """Read a message's kind and content. Skip a message that does not fit: its content is a Refusal."""
         channel = self._channel
         if (kind := await channel.next_kind()) == "d":
             return kind, await channel.receive_copy_data()
+        if (too_large := await channel.skip_oversized()) is not None:
+            return kind, too_large
         size_bytes = await channel.next_size_bytes()
         try:
             self._registry.memory.hold(
@@ -139,6 +141,8 @@ class Conversation:
 
     async def _answer(self, kind: str, content: bytes | Refusal) -> None:
         if isinstance(content, Refusal):
+            if kind in "PQ":  # A later Bind must not find the statement that this message would replace.
+                self._registry.close_statement("")
             raise content
         match decode(kind, content):
             case pg.Query(text):
@@ -293,7 +297,7 @@ class Conversation:
         self._executor.check_cosigned(portal)
         if portal.tag is not None and not portal.columns:
             raise Refusal("55000", f'portal "{name}" cannot be run')
-        is_last = not self._session.transactions.in_block and await self._channel.next_kind() == "S"
+        is_last = not self._session.transactions.in_block and await self._channel.is_sync_next()
         try:
             tag = await self._send_rows(portal, rows_max, is_last=is_last)
         except EXPECTED as error:

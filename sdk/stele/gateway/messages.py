@@ -87,6 +87,14 @@ def decode(kind: str, content: bytes) -> Message:
     return message
 
 
+def is_valid(kind: str, content: bytes) -> bool:
+    try:
+        decode(kind, content)
+    except Refusal:
+        return False
+    return True
+
+
 def startup_parameters(content: bytes) -> dict[str, str]:
     """The parameters of a StartupMessage, which follow its version. Raises Refusal."""
     fields, found = Fields(content), {}

@@ -121,6 +121,9 @@ class Gateway:
         if session is not None:
             refusal = session.transactions.committed.explain(refusal)
         self.metrics.count_error(refusal.sqlstate)
+        _logger.warning(
+            "closing the connection of %s with %s: %.300r", channel.peer, refusal.sqlstate, str(refusal)
+        )
         channel.send_error(refusal, "FATAL")
         channel.close()
 

@@ -161,6 +161,8 @@ class Transfer:
             raise Fatal(
                 PROTOCOL_VIOLATION, f"unexpected message type 0x{ord(kind):02X} during COPY from stdin"
             )
+        if (too_large := await self.channel.skip_oversized()) is not None:
+            raise too_large
         _, content = await self.channel.receive()
         if kind == "f":
             reason = content.rstrip(b"\0").decode(errors="replace")
