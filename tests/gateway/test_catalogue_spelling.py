@@ -20,7 +20,15 @@ DEFAULTS = {
         "'a'::text",
         "7",
     ],
-    "text": ["'open'", "$$x$$", "current_user", "('a')", "CAST('a' AS text)", "NULL::text"],
+    "text": [
+        "'open'",
+        "$$x$$",
+        "current_user",
+        "('a')",
+        "CAST('a' AS text)",
+        "NULL::text",
+        "gen_random_uuid()::text",
+    ],
     "char(3)": ["'a'"],
     "boolean": ["TRUE", "False", "'t'", "'no'", "'1'::boolean"],
     "int": ["0", "-1", "'7'", "'-7'", "(5)", "007", "1.5", "5::int", "5::bigint"],
@@ -29,13 +37,25 @@ DEFAULTS = {
     "numeric(6,2)": ["0", "0.0", "'0.00'", "'1'", "-1.5", ".5", "1e2", "1::numeric", "1.5::numeric(3,1)"],
     "float8": ["0", "0.5", "'0.5'", "0::float8"],
     "date": ["'2020-1-2'", "current_date", "now()", "DATE '2020-01-02'"],
-    "timestamp(3)": ["'2020-01-02T03:04'", "CURRENT_TIMESTAMP", "localtimestamp", "NOW()"],
-    "timestamptz": ["'2020-01-02 03:04+02'", "'2020-01-02'", "transaction_timestamp()"],
+    "timestamp(3)": [
+        "'2020-01-02T03:04'",
+        "CURRENT_TIMESTAMP",
+        "localtimestamp",
+        "NOW()",
+        "CURRENT_TIMESTAMP(3)",
+        "now()::timestamp",
+    ],
+    "timestamptz": [
+        "'2020-01-02 03:04+02'",
+        "'2020-01-02'",
+        "transaction_timestamp()",
+        "('now'::text)::timestamp(3) with time zone",
+    ],
     "uuid": ["'A0EEBC999C0B4EF8BB6D6BB9BD380A11'", "gen_random_uuid()"],
     "jsonb": ["""'{"b":1,"a":[]}'""", "'[]'::jsonb"],
     "json": ["""'{"b":1}'"""],
     "bytea": ["'ab'"],
-    "text[]": ["'{}'", "'{a, b}'::text[]"],
+    "text[]": ["'{}'", "'{a, b}'::text[]", "ARRAY[]::TEXT[]", "ARRAY['a', 'b']::TEXT[]", "ARRAY['a']"],
     "varchar(4)[]": ["'{}'"],
 }
 CHECKS = [
@@ -75,6 +95,25 @@ def test_defaults(both):
     both(f"CREATE TABLE a ({', '.join(f'c{n} {each}' for n, each in enumerate(columns))})", query)
     both("SET TIME ZONE 'Asia/Tokyo'", query)
     both("SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef WHERE adrelid = 'a'::regclass ORDER BY adnum")
+
+
+def test_computed_defaults(both):
+    both(
+        "SET TIME ZONE 'Asia/Tokyo'",
+        "CREATE TABLE a (id int, n int DEFAULT 2 * 3, at timestamptz DEFAULT ('now'::text)::timestamp with time zone, "
+        "utc timestamp DEFAULT (now() AT TIME ZONE 'utc'), due timestamptz DEFAULT now() + interval '1 day')",
+        "INSERT INTO a (id) VALUES (1), (2)",
+        "ALTER TABLE a ADD token text DEFAULT replace(gen_random_uuid()::text, '-', '')",
+        "SELECT n, due - at, at AT TIME ZONE 'utc' = utc, count(DISTINCT token) FROM a GROUP BY 1, 2, 3",
+    )
+
+
+@pytest.mark.parametrize(
+    "default", ["(SELECT 1)::text", "t", "('2020-01-02'::timestamptz + interval '1 day')"]
+)
+def test_a_default_that_depends_on_rows_or_on_the_session_is_refused(database, default):
+    with psycopg.connect(database.dsn) as connection, pytest.raises(psycopg.errors.FeatureNotSupported):
+        connection.execute(f"CREATE TABLE a (t text DEFAULT {default})")
 
 
 @pytest.mark.parametrize("half", [CHECKS[:20], CHECKS[20:]], ids=["comparisons", "others"])

@@ -89,7 +89,7 @@ def test_a_column_of_any_name_gets_unnamed_constraints_and_indexes(database):
         connection.execute('CREATE INDEX ON u ("a/b", "größe")')
         connection.execute('CREATE TABLE v (id int PRIMARY KEY, "a*/b" int REFERENCES v CHECK ("a*/b" > 0))')
         connection.execute("INSERT INTO u VALUES (1, 1, 1, 1)")
-        for place, name in enumerate(("u_a_b_key", "u_a_b_key1", "u_a-b_key", "u_gr__e_key")):
+        for place, name in enumerate(("u_a/b_key", "u_a b_key", "u_a-b_key", "u_größe_key")):
             row = [int(each == place) for each in range(4)]
             with pytest.raises(psycopg.errors.UniqueViolation) as raised:
                 connection.execute("INSERT INTO u VALUES (%s, %s, %s, %s)", row)

@@ -11,6 +11,7 @@ from stele.query.postgres import casts, syntax, text_forms, zones
 from stele.query.postgres.columns import constant, default_of, type_of
 from stele.query.postgres.expression_parser import ExpressionParser
 from stele.query.postgres.quoting import quote_ident
+from stele.query.postgres.sqlstates import unsupported
 from stele.query.postgres.types import (
     BOOL,
     FLOAT8,
@@ -41,20 +42,27 @@ def default_text(field: Field, zone_name: str) -> str:
         while isinstance(operand, syntax.Cast):
             operand = operand.operand
         return "" if operand == syntax.Constant(None) else _default(node, of_field(field).bare, zone_name)
-    except QueryError:  # A declaration that was sent over HTTP can have any text here.
+    except QueryError:  # Operators and arguments keep their spelling, as does a text that came over HTTP.
         return field.plain_default
 
 
 def _default(node: syntax.Node, wanted: Type, zone_name: str) -> str:
     """Print a part of a default. A quoted text has the type `wanted`."""
     match node:
-        case syntax.Call(name):
+        case syntax.Call(name, ()):
             is_keyword = name.startswith(_KEYWORD_CALLS) and name != "current_database"
             return name.upper() if is_keyword else f"{name}()"
         case syntax.Constant(str() as text):
             return _constant(_read(text, wanted), zone_name)
-        case syntax.Cast(operand, name):
-            type_ = type_of(name)
+        case syntax.Cast(syntax.Call(name, ()), kind) if name.startswith(_KEYWORD_CALLS) and kind.modifiers:
+            return f"{name.upper()}({kind.modifiers[0]})"
+        case syntax.Cast(syntax.Array(items), kind):
+            type_ = type_of(kind)
+            return _default(node.operand, type_, zone_name) + ("" if items else f"::{type_}")
+        case syntax.Array(items):
+            return f"ARRAY[{', '.join(_default(each, wanted.element, zone_name) for each in items)}]"
+        case syntax.Cast(operand, kind):
+            type_ = type_of(kind)
             inner = _default(operand, type_, zone_name)
             found = constant(operand)
             if found is not None and found.type in (UNKNOWN, type_):
@@ -63,7 +71,9 @@ def _default(node: syntax.Node, wanted: Type, zone_name: str) -> str:
                 found is not None and found.type == type_.bare and isinstance(operand, syntax.Number)
             )
             return f"{inner.partition('::')[0]}::{type_}" if is_modified else f"({inner})::{type_}"
-    return _constant(cast("Typed", constant(node)), zone_name)
+    if (found := constant(node)) is None:
+        raise unsupported("printing this default")
+    return _constant(found, zone_name)
 
 
 def _read(text: str, type_: Type) -> Typed:

@@ -9,15 +9,16 @@ from msgspec.structs import replace
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.schema_steps import Run, columns_of
+from stele.query.postgres.tokens import calls
 from stele.query.syntax.schema import Table
-from stele.query.syntax.tree import Call, Literal_, outermost
+from stele.query.syntax.tree import Literal_
 from stele.rules.declaration import Declaration, Field
 from stele.rules.sql import Sql
 
 UNEVALUATED = "null"
 """Stands for an initial value in a plan, which does not know the time of its run. No table accepts it."""
 
-_VOLATILE = "gen_random_uuid"
+_VOLATILE = ("gen_random_uuid", "random", "clock_timestamp")
 
 
 def gives_value(column: Field) -> bool:
@@ -30,9 +31,7 @@ def gives_value(column: Field) -> bool:
 
 def is_volatile(column: Field) -> bool:
     """Whether each row gets its own value."""
-    if column.notes.identity is not None:
-        return True
-    return any(each.function == _VOLATILE for each in outermost((default_of(column).node,), Call))
+    return column.notes.identity is not None or calls(column.plain_default, _VOLATILE)
 
 
 def before_rewrite(declared: Declaration, before: Declaration, columns: Iterable[Field]) -> Declaration:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from stele.query.errors import QueryError
-from stele.query.postgres import casts, functions, syntax
+from stele.query.postgres import casts, syntax
+from stele.query.postgres.computed_defaults import NOW_AS_TEXT, computed_default
 from stele.query.postgres.default_times import as_applied
-from stele.query.postgres.expression_parser import ExpressionParser
 from stele.query.postgres.identity import with_identity
 from stele.query.postgres.identity_parser import SERIALS
+from stele.query.postgres.query_parser import QueryParser
 from stele.query.postgres.sqlstates import unsupported
 from stele.query.postgres.types import BOOL, UNKNOWN, Type, Typed, of_field, type_named
 from stele.query.syntax.tree import Literal_
@@ -29,21 +30,17 @@ def constant(node: syntax.Node) -> Typed | None:
             return casts.number_literal(node.text, node.at)
         case syntax.Constant():
             return Typed(Literal_(node.value, at=node.at), BOOL if type(node.value) is bool else UNKNOWN)
-        case syntax.Cast() if (operand := constant(node.operand)) is not None:
+        case syntax.Cast() if node.operand != NOW_AS_TEXT and (operand := constant(node.operand)) is not None:
             return casts.coerce(operand, type_of(node.type), "explicit")
     return None
 
 
 def default_of(field: Field) -> Typed:
     """A column's DEFAULT expression, or NULL, before the cast to the column's type. Raises Invalid."""
-    parser = ExpressionParser(as_applied(field).default or "NULL")
+    parser = QueryParser(as_applied(field).default or "NULL")
     node = parser.expression()
     parser.finish()
-    if isinstance(node, syntax.Call) and node == syntax.Call(node.name):
-        return functions.default_call(node.name)
-    if (found := constant(node)) is None:
-        raise unsupported("a DEFAULT other than a constant or a function without arguments, such as now(),")
-    return found
+    return constant(node) or computed_default(node, parser.text)
 
 
 def assigned(value: Typed, field: Field) -> Typed:

@@ -6,7 +6,8 @@ from datetime import UTC
 from typing import cast
 
 from stele.query.postgres import casts, syntax, text_forms, zones
-from stele.query.postgres.expression_parser import ExpressionParser
+from stele.query.postgres.computed_defaults import NOW_AS_TEXT
+from stele.query.postgres.query_parser import QueryParser
 from stele.query.postgres.types import TIMESTAMPTZ, UNKNOWN, Typed, of_field, type_named
 from stele.query.syntax.tree import Literal_
 from stele.rules.declaration import Field
@@ -27,9 +28,11 @@ def as_applied(field: Field) -> Field:
 
 def _with_offset(field: Field) -> Field:
     """Parse the DEFAULT's timestamptz literal in the session's zone, and rewrite it in UTC."""
-    parser = ExpressionParser(field.plain_default or "NULL")
+    parser = QueryParser(field.plain_default or "NULL")
     node, type_ = parser.expression(), of_field(field).bare
     while isinstance(node, syntax.Cast):
+        if node.operand == NOW_AS_TEXT:
+            return field
         named = type_named(node.type.name, at=node.at)
         type_ = named.array if node.type.is_array else named
         node = node.operand
