@@ -177,7 +177,7 @@ def prepare(
             codec_named(codec_name).literals,
             dropped=[each.name for each in tables if each.may_read and each.is_dropped],
             strict=strict,
-            declarations={each.name: each.declaration for each in tables}
+            declarations={each.name: each.typed_declaration for each in tables}
             | {name: each.declaration if each else None for name, each in former},
         )
     except QueryInvalid as error:

@@ -47,14 +47,20 @@ def prepare_postgres(
         time_zone=postgres.time_zone,
         former=former,
     )
-    columns = tuple(
-        [Column(name, *Type(kind, modifier).described) for name, kind, modifier in planned.columns]
-    )
-    # A client sends the described types back, and an unknown one is inferred again.
-    parameters = tuple([each if each in OIDS else UNKNOWN.name for each in planned.parameter_names])
-    description = Description(planned.command, parameters, columns)
     read = {each.name: each.declaration for each in tables if each.name in planned.from_tables}
     read |= {name: each.declaration if each else None for name, each in former.items()}
+    is_mirrored = any(field.mirrors for each in read.values() if each for field in each.fields)
+
+    def described(type_: Type) -> Type:
+        return type_.described_in_mirror if is_mirrored else type_.described
+
+    columns = tuple(
+        [Column(name, *described(Type(kind, modifier))) for name, kind, modifier in planned.columns]
+    )
+    # A client sends the described types back, and an unknown one is inferred again.
+    known = {each for each in planned.parameter_names if each in OIDS and described(Type(each)).name == each}
+    parameters = tuple([each if each in known else UNKNOWN.name for each in planned.parameter_names])
+    description = Description(planned.command, parameters, columns)
     warnings = _untyped_mirrors(read) if any(each.is_beside_source for each in tables) else ()
     converted = conversions(planned) if postgres.parameter_types else None
     return (

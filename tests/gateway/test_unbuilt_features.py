@@ -9,10 +9,10 @@ pytestmark = pytest.mark.system
 def test_a_refused_definition_does_not_make_javas_pool_close_the_connection(database):
     with psycopg.connect(database.dsn, autocommit=True, application_name="PostgreSQL JDBC Driver") as jdbc:
         for statement, sqlstate in (
-            ("CREATE TABLE t (opens time)", "0AS01"),
+            ("CREATE TABLE t (opens timetz)", "0AS01"),
             ("COMMENT ON SCHEMA public IS 'text'", "0AS01"),
             ("DROP TABLE t", "42P01"),
-            ("SELECT '12:00'::time", "0A000"),
+            ("SELECT '12:00'::timetz", "0A000"),
         ):
             with pytest.raises(psycopg.Error) as raised:
                 jdbc.execute(statement, binary=True)

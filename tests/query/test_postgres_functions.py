@@ -43,6 +43,9 @@ EDGES = {
     "date": TIMES,
     "timestamp": TIMES,
     "timestamptz": TIMES,
+    "time": "0:00|24:00|23:59:59.9999995|12:00:00.5 AM|1:02 pm|9:5:60|2000-01-01 10:11:12.345678+02|13:00 PM",
+    "inet": "10.0.0.1|10.0.0.1/8|10.0.0.0/9|0.0.0.0/0|::1|::FFFF:1.2.3.4/120|2001:db8::/32|::2:3|1:0:2::/0",
+    "cidr": "10.0.0.1|10.0.0.0/8|0.0.0.0/0|::1|::FFFF:1.2.3.0/120|2001:db8::/32|10.0.0.1/8",
     "interval": (
         "0|1 mon|30 days|-1 year 2 mons -3 days 04:05:06.7"
         "|1.5 years 2.25 weeks|25:00|1 -0:00:01.5|P1Y2M3DT4H5.5S"
@@ -89,6 +92,7 @@ MODIFIED = [
     ("varchar", (2,)),
     ("bpchar", (4,)),
     ("timestamptz", (0,)),
+    ("time", (0,)),
 ]
 JUDGE = """
 CREATE OR REPLACE FUNCTION judged(expression text) RETURNS text[] LANGUAGE plpgsql AS $$
@@ -161,6 +165,8 @@ def of_lists():
                 choices[place] = [constant("text", text) for text in texts.split("|")]
             if name == "regexp_replace" or (each.parameters == (TEXT, TEXT) and name == "substring"):
                 continue
+            if name == "make_interval":  # PostgreSQL 15 overflows silently.
+                choices = [each[1:5] for each in choices]
             if name in ("repeat", "lpad", "rpad"):
                 choices[1] = choices[1][:8]
             yield from (called(name, arguments) for arguments in some(choices))

@@ -138,10 +138,10 @@ OPERATIONS = {
     "name": (ORDER, ["B", "a"]),
     "varbit": (ORDER, ["01", "1", "010", ""]),
     "inet": (
-        EQUALITY,
+        EXTREMES,
         ["10.0.0.1/32", "::FFFF:102:304", "::102:304", "10.0.0.1/8", "0::1", "1:0:0:2:0:0:0:3/64"],
     ),
-    "cidr": (EQUALITY, ["10.0.0.1", "2001:DB8::/32", "10.0.0.0/8"]),
+    "cidr": (EXTREMES, ["10.0.0.1", "2001:DB8::/32", "10.0.0.0/8"]),
     "timetz": (EQUALITY, ["9:00+02", "07:00+00", "12:30+05:30"]),
     "int4range": (EQUALITY[1:], ["[1,2]", "[1,3)", "empty"]),
     "point": (["SELECT count(v) OVER (), coalesce(v, v), concat(v, '.') FROM t ORDER BY id"], ["(1,2)"]),
@@ -162,7 +162,7 @@ def test_types_that_only_mirrors_have_compare_as_in_postgresql(mirror):
                 found = mirror.ours.run(text, given)
                 assert isinstance(found, Answer), (text, found)
                 assert found.rows == mirror.theirs.run(text, given).rows, text
-    assert mirror.ours.run("SELECT v FROM t_inet ORDER BY v").sqlstate == "0A000"
+    assert mirror.ours.run("SELECT v FROM t_timetz ORDER BY v").sqlstate == "0A000"
     with psycopg.connect(mirror.gateway.dsn) as connection:
         found = connection.execute("SELECT id FROM t_time WHERE v = %b AND v = %t", [time(10)] * 2)
         assert found.fetchall() == [(4,)]

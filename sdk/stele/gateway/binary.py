@@ -7,6 +7,7 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator
 from datetime import UTC, date, datetime, timedelta
 from functools import partial
+from ipaddress import ip_address, ip_interface
 from typing import NamedTuple
 
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal, unsupported
@@ -15,7 +16,7 @@ from stele.gateway.messages import Fields, text_of
 from stele.query.postgres import arrays, intervals
 from stele.query.postgres.types import OIDS as _ENGINE_OIDS
 
-OIDS = _ENGINE_OIDS | {"char": 18, "name": 19, "oid": 26, "json": 114, "time": 1083}
+OIDS = _ENGINE_OIDS | {"char": 18, "name": 19, "oid": 26, "json": 114}
 OIDS |= {"_char": 1002, "_name": 1003, "_oid": 1028, "_json": 199}
 TYPE_NAMES = {oid: name for name, oid in OIDS.items()}
 
@@ -26,6 +27,8 @@ _FOUR_CENTURIES = timedelta(days=146_097)
 _NEGATIVE = 0x4000
 _NUMERIC_WORDS = {"NaN": 0xC000, "Infinity": 0xD000, "-Infinity": 0xF000}
 _NUMERIC_SCALE_MAX = 0x3FFF
+_FAMILIES = {4: 2, 16: 3}
+"""PostgreSQL's numbers of the address families, by the size of an address."""
 _FLOAT_WORDS = {"nan": "NaN", "inf": "Infinity", "-inf": "-Infinity"}
 
 
@@ -135,6 +138,19 @@ def _clock(time_us: int) -> str:
     return f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}.{fraction:06}"
 
 
+def _encode_address(is_cidr: bool, text: str) -> bytes:
+    found = ip_interface(text)
+    family = _FAMILIES[len(found.packed)]
+    return bytes([family, found.network.prefixlen, is_cidr, len(found.packed)]) + found.packed
+
+
+def _decode_address(content: bytes) -> str:
+    packed = content[4:]
+    if len(packed) not in _FAMILIES or (content[0], content[3]) != (_FAMILIES[len(packed)], len(packed)):
+        raise Refusal(_INVALID, 'invalid external "inet" or "cidr" value')
+    return f"{ip_address(packed)}/{content[1]}"
+
+
 def _decode_jsonb(content: bytes) -> str:
     if content[:1] != b"\1":
         raise Refusal(_INVALID, "unsupported jsonb version number")
@@ -183,6 +199,10 @@ _CODECS = {
     ),
     "timestamp": _timestamp(""),
     "timestamptz": _timestamp("+00"),
+    "time": Codec(
+        lambda text: _encode_interval(text)[:8], lambda content: _clock(int.from_bytes(content)), 8
+    ),
+    **{name: Codec(partial(_encode_address, name == "cidr"), _decode_address) for name in ("inet", "cidr")},
     "interval": Codec(_encode_interval, _decode_interval, 16),
     "jsonb": Codec(lambda text: b"\1" + text.encode(), _decode_jsonb),
     "uuid": Codec(lambda text: uuid.UUID(text).bytes, lambda content: str(uuid.UUID(bytes=content)), 16),
@@ -194,9 +214,6 @@ _CODECS |= {
     f"_{name}": Codec(partial(_encode_array, each, OIDS[name]), partial(_decode_array, name))
     for name, each in _CODECS.items()
 }
-_CODECS["time"] = Codec(
-    lambda text: _encode_interval(text)[:8], lambda content: _clock(int.from_bytes(content)), 8
-)
 _CODECS["unknown"] = _CODECS["void"] = _CODECS["pg_node_tree"] = _TEXT
 
 

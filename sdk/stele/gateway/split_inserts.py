@@ -92,7 +92,7 @@ def check_keys_differ(upsert: Statement, text: InsertText, rows: Sequence[str], 
         done += len(batch)
         insert = with_text(upsert, f"{text.head} VALUES {', '.join(batch)}")
         try:
-            proposed = proposed_rows(table.name, table.declaration, *insert)
+            proposed = proposed_rows(table.name, Table(entry_of(table)).typed_declaration, *insert)
         except (Failed, Invalid) as error:
             raise Refusal(error.sqlstate, str(error)) from error
         marks = [mark for each in proposed if (mark := mark_of(unique, each)) is not None]

@@ -17,6 +17,7 @@ from stele.rules.holds import is_concealed, is_replaced, open_hold, replaced_id
 from stele.rules.index_layout import layout_of
 from stele.rules.initial_values import check_initials, initial_values
 from stele.rules.provable import check_redeclared, provable_of
+from stele.rules.sql_fields import check_sql_types
 from stele.rules.system import system_kind
 from stele.rules.table import IndexDefinition, Table, TableEntry
 
@@ -45,6 +46,7 @@ def table_of(name: str, entry: TableEntry, seq: int, prev_seq: int | None) -> Ta
     if entry.declaration is not None:
         rules_of(entry.declaration)
     check_initials(entry.declaration, entry.sql)
+    check_sql_types(entry.declaration, entry.sql)
     _check_provable(entry)
     return Table(make_table_id(name, number or 0), entry)
 
@@ -79,6 +81,7 @@ def check_change(
 def check_step(before: Table | None, after: Table, seq: int, waived: Waiver) -> None:
     """Check that block `seq` makes at most one change to a table, and a legal one. Ignores signatures."""
     check_initials(after.entry.declaration, after.entry.sql)
+    check_sql_types(after.entry.declaration, after.entry.sql)
     if before is None or after.entry.is_creation:
         _check_creation(before, after.entry, waived)
         return

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from functools import lru_cache
-from typing import Literal
+from typing import ClassVar, Literal
 
 import msgspec
 from msgspec.structs import replace
@@ -80,6 +80,8 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
 
     Leading comments, called notes, hold extra properties of the field (stele.rules.field_notes).
     """
+    sql_type: ClassVar[str] = ""
+    """Only a `SqlField` has this member (stele.rules.sql_fields)."""
 
     @property
     def notes(self) -> Notes:

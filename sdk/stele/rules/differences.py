@@ -88,7 +88,7 @@ def _field_rules(field: Field, path: str, is_whole: bool) -> Iterator[str]:
     yield f"{path} {type_text(replace(field, fields=(), items=None))}" if is_whole else f"the field {path}"
     if field.mirrors:
         yield f"{path} MIRRORS '{field.mirrors}'" if is_whole else f"{path} MIRRORS"
-    if name := field.subtype or field.notes.type:
+    if name := field.subtype or field.sql_type or field.notes.type:
         size = field.length or field.digits
         yield f"the type {name}{'' if size is None else f'({size})'} of {path}"
     if field.not_null and is_whole:

@@ -17,6 +17,7 @@ from stele.rules.declaration import Declaration, folded, quoted
 from stele.rules.documents import DECLARATIONS_CACHED
 from stele.rules.errors import RuleBroken
 from stele.rules.sql import Sql
+from stele.rules.sql_fields import split_sql_types, with_sql_types
 
 STORE_INITIAL = "store that value first, with UPDATE table SET column = column in PostgreSQL's dialect"
 
@@ -56,17 +57,19 @@ def initials_among(sql: Sql | None, names: Iterable[str]) -> dict[str, Any]:
 
 @lru_cache(DECLARATIONS_CACHED)
 def with_not_nulls(declaration: Declaration, sql: Sql | None) -> Declaration:
-    """The declaration that filled documents obey. It is never stored.
+    """The declaration that filled documents obey, with the types in `sql`. It is never stored.
 
     Planners of all releases take a declared NOT NULL to mean that each document has the member.
     """
+    declaration = with_sql_types(declaration, sql)
     names = set() if sql is None else {each.name for each in sql.columns if each.not_null}
     fields = [replace(each, not_null=True) if each.name in names else each for each in declaration.fields]
     return replace(declaration, fields=tuple(fields)) if names else declaration
 
 
 def split_not_nulls(declaration: Declaration, sql: Sql) -> tuple[Declaration, Sql]:
-    """The inverse of `with_not_nulls`: move NOT NULL of the columns with initial values to `sql`."""
+    """The inverse of `with_not_nulls`: move types, and NOT NULL beside initial values, to `sql`."""
+    declaration, sql = split_sql_types(declaration, sql)
     names = initial_values(sql)
     for each in declaration.fields:
         if each.name in names:

@@ -28,6 +28,8 @@ class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """The JSON of the value in documents that lack the member (stele.rules.initial_values)."""
     not_null: bool = False
     """NOT NULL of a column with an initial value."""
+    type: str = ""
+    """A type that the field cannot name (stele.rules.column_types). For an array, that of the elements."""
 
 
 class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

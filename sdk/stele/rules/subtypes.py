@@ -14,6 +14,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from stele.rules import column_types
 from stele.rules.declaration import PRECISION_MAX, Field, Subtype
 
 LENGTH_MAX = 10_485_760
@@ -80,7 +81,7 @@ def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
             return _is_bytea, "is not \\x and pairs of hexadecimal digits in lower case"
         case "uuid":
             return _is_uuid, "is not a UUID in lower case with hyphens"
-    return None
+    return column_types.restriction(field) if field.sql_type else None
 
 
 def _is_float4(value: float) -> bool:

@@ -88,7 +88,11 @@ def stored_value(field: Field, value: Any) -> Any:
     A float stands for its shortest digits. Nothing is rounded.
     """
     found = _of_type(field, value)
-    if field.subtype and (narrowed := restriction(field)) is not None and not narrowed[0](found):
+    if (
+        (field.subtype or field.sql_type)
+        and (narrowed := restriction(field)) is not None
+        and not narrowed[0](found)
+    ):
         raise Unfit(narrowed[1])
     return found
 

@@ -12,6 +12,7 @@ from stele.rules.documents import Document, rules_of
 from stele.rules.errors import ApprovalsMissing, ConstraintViolated, RuleBroken
 from stele.rules.initial_values import filled, with_not_nulls
 from stele.rules.keys import check_key
+from stele.rules.sql_fields import with_sql_types
 from stele.rules.system import system_kind
 from stele.rules.table import TableEntry
 
@@ -54,7 +55,7 @@ def check_revision(
     if entry.declaration is None or not payload:
         return None
     try:
-        document = rules_of(entry.declaration).check_payload(payload)
+        document = rules_of(with_sql_types(entry.declaration, entry.sql)).check_payload(payload)
         check_key(entry.declaration, key, document)
         # Both forms must pass, because verifiers before 0.9.0 check the stored one.
         if entry.sql is not None and (whole := filled(entry.sql, payload)) is not payload:

@@ -79,7 +79,7 @@ def _listed(names: Iterable[str]) -> str:
 
 
 def _needs_postgres(field: Field) -> bool:
-    return bool((field.items or field).subtype or field.notes.type)
+    return bool((field.items or field).subtype or (field.items or field).sql_type or field.notes.type)
 
 
 def _is_column(field: Field) -> bool:

@@ -202,8 +202,8 @@ class Rows:
         key = declaration.primary_key
         columns = [
             _Column(
-                each.name, of_column(each).described, each.not_null or each.name in key,
-                self._default(info, each), each.notes.identity,
+                each.name, of_column(each).described_in_mirror if each.mirrors else of_column(each),
+                each.not_null or each.name in key, self._default(info, each), each.notes.identity,
             )
             for each in declaration.fields
         ]  # fmt: skip
@@ -362,7 +362,7 @@ class Rows:
 
     def _condition_texts(self, table: _Table, condition: Condition) -> list[str]:
         """A condition with all parentheses, and with the fewest."""
-        fields = (table.info.declaration or Declaration()).fields
+        fields = with_not_nulls(table.info.declaration or Declaration(), table.info.sql).fields
         printers = [ConditionPrinter(fields, self._zone_name, is_pretty=each) for each in (False, True)]
         return [each.text(condition) for each in printers]
 
@@ -455,6 +455,6 @@ def _type_columns(kind: Type) -> Row:
             "character_maximum_length": first,
             "character_octet_length": first * 4 if first else 1 << 30,
         }
-    elif kind.category == "D":
+    elif kind.category in ("D", "T"):
         found["datetime_precision"] = 0 if kind.name == "date" else 6 if first is None else first
     return found

@@ -52,7 +52,7 @@ NO_FUNCTION = "-"
 """The regproc with the OID 0."""
 
 _WITH_UNDERSCORE = words(
-    "anyarray date interval json jsonb numeric pg_node_tree timestamp timestamptz trigger uuid"
+    "anyarray cidr date inet interval json jsonb numeric pg_node_tree time timestamp timestamptz trigger uuid"
 )
 _STORED = (
     {"bool": "BOOLEAN", "int2": "SMALLINT", "int4": "INTEGER", "float4": "FLOAT", "float8": "DOUBLE"}

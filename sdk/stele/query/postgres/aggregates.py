@@ -12,7 +12,19 @@ from functools import partial, reduce
 from typing import Any
 
 from stele.query.postgres import floats, intervals, json_texts, jsonb, numeric, texts
-from stele.query.postgres.casts import NUMBERS, TIMES, applied, coerce, groupable, settled, sortable, unified
+from stele.query.postgres.casts import (
+    NUMBERS,
+    TIMES,
+    applied,
+    coerce,
+    groupable,
+    order_of,
+    same,
+    settled,
+    sortable,
+    then,
+    unified,
+)
 from stele.query.postgres.functions import to_json, to_jsonb
 from stele.query.postgres.operators import bounded_array, operator
 from stele.query.postgres.signatures import chosen, signature, undefined
@@ -52,7 +64,9 @@ WINDOW_FUNCTIONS = frozenset((*_RANKS, "ntile", "lag", "lead", "first_value", "l
 _TAKEN = {
     "sum": (*NUMBERS, "interval", "money"),
     "avg": (*NUMBERS, "interval"),
-    **dict.fromkeys(("min", "max"), (*NUMBERS, *TIMES, "interval", "text", "bpchar", "time", "money", "oid")),
+    **dict.fromkeys(
+        ("min", "max"), (*NUMBERS, *TIMES, "interval", "text", "bpchar", "time", "inet", "money", "oid")
+    ),
     **dict.fromkeys(_TRUTHS, ("bool",)),
     **dict.fromkeys(_SPREADS, NUMBERS),
 }
@@ -95,8 +109,10 @@ class _Call:
 
         The lists include nulls and follow the call's ORDER BY. The aggregate is null if there are no rows.
         """
-        keys = [Typed(sortable(key), key.type) for key, _, _ in self.order]
-        directions = [each[1:] for each in self.order]
+        is_keyed = self.distinct and order_of(values[0].type) is not same
+        order = self.order or [(values[0], False, False)] * is_keyed
+        keys = [Typed(sortable(key), key.type) for key, _, _ in order]
+        directions = [each[1:] for each in order]
         width, distinct = len(values), self.distinct
         if distinct:
             sortable(values[0])
@@ -119,11 +135,11 @@ class _Call:
 
         return self.of_rows(name, computed, [value], result)
 
-    def of_sum(self, add_up: Callable[[list[Any]], Value], value: Typed) -> Typed:
-        """Build a left-to-right sum. Where possible, the engine folds values into a running total."""
+    def of_sum(self, add_up: Callable[[list[Any]], Value], value: Typed, name: str = "sum") -> Typed:
+        """Build a left-to-right sum, or the like. Where possible, the engine keeps only a running total."""
         if self.distinct or self.order or self.over is not None:
-            return self.of_known("sum", add_up, value, value.type)
-        routine = Routine(f"sum({value.type})", lambda values: add_up(values) if values else None)
+            return self.of_known(name, add_up, value, value.type)
+        routine = Routine(f"{name}({value.type})", lambda values: add_up(values) if values else None)
         routine.fold = lambda values: [add_up(values)]
         return self.of_engine(routine, value.node, value.type, distinct=False)
 
@@ -168,6 +184,9 @@ def aggregate(
         value = value if value.type.name == "bpchar" else coerce(value, taken)
     if name in ("min", "max"):
         sortable(value)
+        if (key := order_of(value.type)) is not same:
+            pick = partial(min if name == "min" else max, key=then(key, order_key))
+            return call.of_sum(pick, value, name)
         return call.native(name.upper(), value, value.type)
     if name in _TRUTHS:
         return call.native(_TRUTHS[name], value, BOOL)

@@ -9,7 +9,18 @@ from functools import partial
 from itertools import permutations
 from typing import Literal
 
-from stele.query.postgres import floats, jsonb, numeric, text_forms, texts, times, zones
+from stele.query.postgres import (
+    addresses,
+    day_times,
+    floats,
+    intervals,
+    jsonb,
+    numeric,
+    text_forms,
+    texts,
+    times,
+    zones,
+)
 from stele.query.postgres.sqlstates import (
     NOT_SUPPORTED,
     WRONG_TYPE,
@@ -20,6 +31,7 @@ from stele.query.postgres.sqlstates import (
 )
 from stele.query.postgres.types import (
     FLOATS,
+    HELD_AS_PRINTED,
     INT4,
     INT8,
     INTEGERS,
@@ -36,6 +48,7 @@ from stele.query.syntax.tree import Call, Literal_, Node
 from stele.query.values.decimals import decimal_text
 from stele.query.values.model import Value
 from stele.query.values.routines import COLUMN, Passing, Routine
+from stele.rules.declaration import PRECISION_MAX
 
 Context = Literal["implicit", "assignment", "explicit"]
 Convert = Callable[[Value], Value]
@@ -44,7 +57,7 @@ NUMBERS = (*INTEGERS, "numeric", *FLOATS)
 TIMES = ("date", "timestamp", "timestamptz")
 """In NUMBERS and TIMES, each type is implicitly cast to the types after it."""
 
-PREFERRED = frozenset(("bool", "float8", "text", "timestamptz", "interval"))
+PREFERRED = frozenset(("bool", "float8", "text", "timestamptz", "interval", "inet"))
 _CONTEXTS = ("implicit", "assignment", "explicit")
 
 
@@ -129,10 +142,6 @@ def for_comparing(type_: Type, other: Type) -> Convert:
     return _of_time(type_.name, other.name) if is_local(type_, other) else same
 
 
-def _with_netmask(address: str) -> str:
-    return address if "/" in address else f"{address}/{128 if ':' in address else 32}"
-
-
 _CASTS: dict[tuple[str, str], tuple[Context, Convert]] = {
     **{pair: (_widening(NUMBERS, *pair), _of_number(*pair)) for pair in permutations(NUMBERS, 2)},
     **{
@@ -155,7 +164,12 @@ _CASTS: dict[tuple[str, str], tuple[Context, Convert]] = {
     ("money", "numeric"): ("assignment", same),
     ("oid", "int8"): ("assignment", same),
     **{(name, "oid"): ("implicit", then(str, text_forms.reader(Type("oid")))) for name in INTEGERS},
-    **{("inet", name): ("assignment", _with_netmask) for name in ("text", "varchar", "bpchar")},
+    **{("inet", name): ("assignment", addresses.with_netmask) for name in ("text", "varchar", "bpchar")},
+    ("inet", "cidr"): ("assignment", addresses.network),
+    ("cidr", "inet"): ("implicit", partial(addresses.read, "inet")),
+    ("time", "interval"): ("implicit", day_times.to_interval),
+    ("interval", "time"): ("assignment", day_times.of_interval),
+    ("timestamp", "time"): ("assignment", partial(day_times.of_timestamp, UTC)),
 }
 
 
@@ -169,6 +183,8 @@ def _cast(source: Type, target: Type, context: Context) -> Convert | None:
     listed = _CASTS.get((source.name, target.name))
     if source.name in TIMES and target.name in TIMES:
         listed = _widening(TIMES, source.name, target.name), _of_time(source.name, target.name)
+    if (source.name, target.name) == ("timestamptz", "time"):
+        listed = "assignment", partial(day_times.of_timestamp, zones.session())
     if listed is not None:
         return listed[1] if _CONTEXTS.index(listed[0]) <= _CONTEXTS.index(context) else None
     # The cast of xml keeps a declaration that its output omits.
@@ -190,7 +206,7 @@ def _fitting(target: Type, context: Context) -> Convert:
         return partial(texts.fitted, target, context == "explicit")
     if target.name == "numeric":
         return partial(numeric.fitted, target.arguments[0], target.arguments[1])
-    return partial(times.with_digits, target.arguments[0])
+    return partial(day_times.with_digits if target.name == "time" else times.with_digits, target.arguments[0])
 
 
 def can_coerce(source: Type, target: Type, context: Context = "implicit") -> bool:
@@ -285,13 +301,25 @@ def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
 
     `may_be_older` adds a type check, for a document that may have been written under another declaration.
     """
-    found = Typed(node, type_)
-    if type_.name != "jsonb" and not may_be_older:
+    found, convert = Typed(node, type_), _of_stored(type_, may_be_older)
+    if convert is same:
         return found
-    convert: Convert = jsonb.of_document if type_.name == "jsonb" else partial(text_forms.checked, type_)
+    found = applied(COLUMN, convert, [found], type_, node.at)
+    if isinstance(found.node, Call) and found.node.routine is not None:
+        found.node.routine.keeps_order = type_.name == "numeric" and not may_be_older
+    return found
+
+
+def _of_stored(type_: Type, may_be_older: bool) -> Convert:
+    if type_.name == "jsonb":
+        return jsonb.of_document
+    if type_.name == "interval" or (type_.name in HELD_AS_PRINTED and may_be_older):
+        return then(partial(text_forms.checked, TEXT), text_forms.reader(type_))
+    check = partial(text_forms.checked, type_) if may_be_older else same
     if type_.is_array:
-        convert = then(convert, for_each(partial(text_forms.checked, type_.element)))
-    return applied(COLUMN, convert, [found], type_, node.at)
+        return then(check, for_each(_of_stored(type_.element, may_be_older)))
+    is_long = type_.name == "numeric" and max(type_.arguments, default=0) > PRECISION_MAX
+    return then(check, _fitting(type_, "implicit")) if is_long else check
 
 
 def _stored_float(value: float) -> float:
@@ -300,16 +328,25 @@ def _stored_float(value: float) -> float:
     return value
 
 
+_TO_STORED: dict[str, Convert] = {
+    "jsonb": jsonb.for_document,
+    "interval": intervals.write_iso,
+    **dict.fromkeys(FLOATS, _stored_float),
+}
+_ORDER_KEYS: dict[str, Convert] = dict.fromkeys(("inet", "cidr"), addresses.order_key)
+
+
 def stored(value: Typed) -> Node:
     """Build the expression that converts a value for storage in a document. Raises Invalid."""
-    name = value.type.element.name
-    if name == "interval":
-        raise unsupported("storing an interval", value.node.at)
-    if name != "jsonb" and name not in FLOATS:
+    if (convert := _TO_STORED.get(value.type.element.name)) is None:
         return value.node
-    convert: Convert = jsonb.for_document if name == "jsonb" else _stored_float
     convert = for_each(convert) if value.type.is_array else convert
     return applied("stored", convert, [value], value.type, value.node.at).node
+
+
+def order_of(type_: Type) -> Convert:
+    """Return a function that maps a type's values to values that the engine sorts as PostgreSQL does."""
+    return for_each(order_of(type_.element)) if type_.is_array else _ORDER_KEYS.get(type_.name, same)
 
 
 def sortable(value: Typed) -> Node:
@@ -317,4 +354,6 @@ def sortable(value: Typed) -> Node:
     check_equality(value.type, value.node.at)
     if value.type.element.name in ("jsonb", *MIRRORED_UNORDERED):
         raise unsupported(f"the order of {value.type.element} values", value.node.at)
-    return settled(value).node
+    if (key := order_of(value.type)) is same:
+        return settled(value).node
+    return applied("order", key, [value], value.type, value.node.at).node

@@ -36,7 +36,7 @@ def with_initial_values(change: SchemaSteps, context: run.RunContext, time_zone:
             sql = step.sql
             for name, value in values.items():
                 sql = sql.with_column(name, initial=canonicalize([value])[1:-1].decode())
-            step = replace(step, sql=sql)
+            step = replace(step, sql=sql, defaults=())
         steps.append(step)
     return replace(change, steps=tuple(steps))
 

@@ -46,6 +46,7 @@ _CLOCK_TYPES = {
 _LONG_TYPES = words("TIMESTAMP TIME DOUBLE CHAR CHARACTER VARCHAR NUMERIC DECIMAL DEC FLOAT PG_CATALOG")
 """Words that can begin a type of several tokens."""
 
+_INTERVAL_PARTS = ("years", "months", "weeks", "days", "hours", "mins", "secs")
 _TRIMS = {"BOTH": "btrim", "LEADING": "ltrim", "TRAILING": "rtrim"}
 _is_whole = re.compile(r"[+-]?[0-9]+").fullmatch
 
@@ -331,6 +332,8 @@ class ExpressionParser(TokenReader):
             return syntax.Subquery(self.subquery(), "exists", at=at)
         if word == "ROW":
             return syntax.Row(self.enclosed(self.expression), at=at)
+        if word == "MAKE_INTERVAL":
+            return self._interval_parts(at)
         if word not in ("CAST", "EXTRACT", "POSITION", "SUBSTRING", "OVERLAY", "TRIM"):
             return None
         self.need("(")
@@ -350,6 +353,22 @@ class ExpressionParser(TokenReader):
             found = self._trim(at) if word == "TRIM" else self._part_of_text(word.lower(), at)
         self.need(")")
         return found
+
+    def _interval_parts(self, at: int) -> Node:
+        """The arguments of make_interval, which may have names: `days => 3`."""
+        given: dict[str, Node] = {}
+
+        def argument() -> None:
+            unnamed = _INTERVAL_PARTS[len(given) :] if tuple(given) == _INTERVAL_PARTS[: len(given)] else ()
+            name = self.name().text if self.next_is("=>", ahead=1) else next(iter(unnamed), "")
+            self.take("=>")
+            if name in given or name not in _INTERVAL_PARTS:
+                raise self.error("42883", f"make_interval takes {', '.join(_INTERVAL_PARTS)}, each once", at)
+            given[name] = self.expression()
+
+        self.enclosed(argument)
+        parts = [given.get(each, Number("0", at=at)) for each in _INTERVAL_PARTS]
+        return Call("make_interval", tuple(parts), at=at)
 
     def _trim(self, at: int) -> Node:
         side = self.take(*_TRIMS)

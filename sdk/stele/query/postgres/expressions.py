@@ -42,8 +42,7 @@ class ExpressionAnalyzer:
     def __init__(self, text: str, parameter_types: Sequence[str | None] = ()) -> None:
         self.text = text
         self.parameters = {
-            index: Type(each) if each == "time" else type_named(each or UNKNOWN.name)
-            for index, each in enumerate(parameter_types)
+            index: type_named(each or UNKNOWN.name) for index, each in enumerate(parameter_types)
         }
         """The type of each parameter, as far as it is known."""
 

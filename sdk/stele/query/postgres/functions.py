@@ -14,8 +14,10 @@ from decimal import ROUND_CEILING, ROUND_DOWN, ROUND_FLOOR, ROUND_HALF_UP, Decim
 from functools import partial
 
 from stele.query.postgres import (
+    addresses,
     bytea,
     floats,
+    intervals,
     json_texts,
     jsonb,
     letters,
@@ -37,6 +39,7 @@ from stele.query.postgres.casts import (
     coerce,
     for_comparing,
     for_each,
+    order_of,
     same,
     settled,
     sortable,
@@ -181,8 +184,15 @@ def _of_bytes() -> Iterator[_Entry]:
     )
 
 
+def _of_addresses() -> Iterator[_Entry]:
+    yield "host", "inet -> text", addresses.host
+    yield "masklen", "inet -> int4", addresses.mask_length
+    yield "network", "inet -> cidr", addresses.network
+    yield "family", "inet -> int4", lambda value: 6 if ":" in value else 4
+
+
 def _of_times_and_jsonb() -> Iterator[_Entry]:
-    for each in (*TIMES, "interval"):
+    for each in (*TIMES, "time", "interval"):
         yield "extract", f"text {each} -> numeric", zoned(each, partial(time_fields.extract, each))
         yield "date_part", f"text {each} -> float8", zoned(each, partial(time_fields.date_part, each))
     for each, other in (("timestamp", "timestamptz"), ("timestamptz", "timestamp")):
@@ -193,7 +203,8 @@ def _of_times_and_jsonb() -> Iterator[_Entry]:
             yield "timezone", f"{zone} {each} -> {other}", partial(times.at_zone, each)
         yield "date", f"{each} -> date", zoned(each, times.to_day)
     yield "date_trunc", "text timestamptz text -> timestamptz", time_fields.truncated_in
-    yield "date_trunc", "text interval -> interval", None
+    yield "date_trunc", "text interval -> interval", time_fields.truncated_interval
+    yield "make_interval", f"{'int4 ' * 6} float8 -> interval", intervals.made
     for each in ("interval", "numeric", "float8"):
         yield "to_char", f"{each} text -> text", None
     yield "to_timestamp", "float8 -> timestamptz", times.of_epoch
@@ -215,7 +226,13 @@ FUNCTIONS: dict[str, list[Signature]] = defaultdict(
 )
 """The functions with fixed types."""
 
-for _names, _text, _compute in (*_of_numbers(), *_of_texts(), *_of_bytes(), *_of_times_and_jsonb()):
+for _names, _text, _compute in (
+    *_of_numbers(),
+    *_of_texts(),
+    *_of_bytes(),
+    *_of_addresses(),
+    *_of_times_and_jsonb(),
+):
     for _name in _names.split():
         FUNCTIONS[_name].append(signature(_text, _compute))
 
@@ -228,18 +245,20 @@ def _choice(name: str, arguments: Sequence[Typed], at: int) -> Typed:
     arguments = unified(arguments, name.upper())
     if name != "coalesce":
         sortable(arguments[0])
+    key = then(order_of(arguments[0].type), order_key)
 
     def compute(values: Iterable[Value]) -> Value:
         known = (each for each in values if each is not None)
         if name == "coalesce":
             return next(known, None)
-        return (max if name == "greatest" else min)(known, key=order_key, default=None)
+        return (max if name == "greatest" else min)(known, key=key, default=None)
 
     return applied(name, compute, arguments, arguments[0].type, at, "lazy")
 
 
 def _null_if(name: str, arguments: Sequence[Typed], at: int) -> Typed:
-    types = compared_types(arguments[0], arguments[1], at)
+    # PostgreSQL compares cidr values as inet, which other comparisons skip so that an index applies.
+    types = [Type("inet") if each.name == "cidr" else each for each in compared_types(*arguments[:2], at=at)]
     left, right = (
         each if each.type.name == type_.name else coerce(each, type_)
         for each, type_ in zip(arguments, types, strict=True)
@@ -389,6 +408,8 @@ GENERIC: dict[str, tuple[int, int, Callable[[str, Sequence[Typed], int], Typed]]
 
 def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
     """Resolve a function. Raises Invalid."""
+    if name == "localtime" and not arguments:
+        return coerce(call("localtimestamp", (), at), Type("time"), "explicit")
     if name in _CLOCKS and not arguments:
         now = Typed(Call("UTCNOW", (), at=at), TIMESTAMPTZ)
         zone = UTC if _CLOCKS[name] == TIMESTAMPTZ else zones.session()

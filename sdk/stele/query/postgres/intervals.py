@@ -105,6 +105,12 @@ def scaled(apply: Callable[[float, float], float], value: Interval, factor: floa
     return Interval(int(months), int(days) + whole_days + int(more_days), round(time_us))
 
 
+def made(years: int, months: int, weeks: int, days: int, hours: int, mins: int, secs: float) -> Interval:
+    """SQL's `make_interval`."""
+    time_us = hours * HOUR_US + mins * MINUTE_US + round(min(max(secs * SECOND_US, -1e30), 1e30))
+    return Interval(years * 12 + months, weeks * 7 + days, time_us)
+
+
 def _of_quantity(number: str, unit: str) -> Interval:
     digits, _, decimals = number.partition(".")
     count, fraction = int(digits), math.copysign(float(f"0.{decimals}"), float(number))
@@ -168,6 +174,18 @@ def write(value: Interval) -> str:
         clock = f"{seconds // 3600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}{fraction_text(fraction)}"
         parts.append(("-" if value.time_us < 0 else "+" * was_negative) + clock)
     return " ".join(parts)
+
+
+def write_iso(value: Interval) -> str:
+    """Format an interval in the style `iso_8601`, as documents have it."""
+    hours, rest_us = split(value.time_us, HOUR_US)
+    minutes, rest_us = split(rest_us, MINUTE_US)
+    seconds, fraction_us = divmod(abs(rest_us), SECOND_US)
+    counts = (*split(value.months, 12), value.days, hours, minutes)
+    parts = [f"{count}{unit}" if count else "" for count, unit in zip(counts, "YMDHM", strict=True)]
+    parts.append(f"{'-' * (rest_us < 0)}{seconds}{fraction_text(fraction_us)}S" if rest_us else "")
+    day, clock = "".join(parts[:3]), "".join(parts[3:])
+    return f"P{day}" if day and not clock else f"P{day}T{clock or '0S'}"
 
 
 def fraction_text(fraction_us: int) -> str:

@@ -1,4 +1,4 @@
-"""Parse constants of types, such as inet, that occur only in tables replicated from PostgreSQL.
+"""Parse constants of types, such as macaddr, that occur only in tables replicated from PostgreSQL.
 
 Most become the text that PostgreSQL prints, because the ledger stores that text. Rare spellings are refused.
 """
@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from contextlib import suppress
-from ipaddress import IPv4Address, ip_interface, ip_network
 
 from stele.query.postgres import numeric
 from stele.query.postgres.sqlstates import unsupported_value
@@ -15,9 +14,7 @@ from stele.query.values.model import Value
 
 _CLOCK = r"([01]?\d|2[0-3]|24(?=[0:.]+$)):([0-5]?\d)(?::([0-5]?\d)(\.\d{1,6})?)?"
 _SPELLINGS = {
-    "time": _CLOCK,
     "timetz": _CLOCK + r"(?!-00$)([-+](?:0\d|1[0-5])(?::30|:45)?)",
-    **dict.fromkeys(("inet", "cidr"), r"[\da-f:.]+(/(0|[1-9]\d*))?"),
     "macaddr": r"\w\w([-:])(\w\w\1){4}\w\w",
     "varbit": r"[01]*",
     "money": r"-?\$?\d[\d,]{0,15}(\.\d\d?)?",
@@ -30,11 +27,9 @@ def read(name: str, text: str) -> Value:
     if name in _SPELLINGS and (found := re.fullmatch(_SPELLINGS[name], text.lower(), re.ASCII)):
         with suppress(ValueError):
             match name:
-                case "time" | "timetz":
-                    hour, minute, second, fraction, *zone = found.groups("")
-                    return f"{hour:0>2}:{minute:0>2}:{second:0>2}{fraction.rstrip('.0')}{''.join(zone)}"
-                case "inet" | "cidr":
-                    return _address(text, is_network=name == "cidr")
+                case "timetz":
+                    hour, minute, second, fraction, zone = found.groups("")
+                    return f"{hour:0>2}:{minute:0>2}:{second:0>2}{fraction.rstrip('.0')}{zone}"
                 case "macaddr":
                     return bytes.fromhex(text.replace(found[1], "")).hex(":")
                 case "varbit":
@@ -44,12 +39,3 @@ def read(name: str, text: str) -> Value:
                 case "oid" if int(text) < 1 << 32:
                     return int(text)
     raise unsupported_value(f'"{text:.80}" as a constant of a mirrored type (cast the column to text)')
-
-
-def _address(text: str, *, is_network: bool) -> str:
-    found = ip_interface(ip_network(text) if is_network else text)
-    host, bits = str(found.ip), found.network.prefixlen
-    high, low = divmod(int(found), 1 << 32)
-    if found.version == 6 and (high == 0xFFFF or (not high and low > 0xFFFF)):  # It embeds an IPv4 address.
-        host = f"::{'ffff:' if high else ''}{IPv4Address(low)}"
-    return f"{host}/{bits}" if is_network or bits < found.max_prefixlen else host

@@ -34,8 +34,6 @@ class _MirrorRead(Routine):
     """
 
     field: Field
-    keeps_order: bool
-    """Whether the stored values compare as the converted ones do."""
 
 
 def _conversion(stored: Type, type_: Type) -> Convert:
@@ -108,9 +106,9 @@ def with_texts_set_aside(cast: Typed) -> Typed:
 
 
 def stored_key(node: Node) -> Node:
-    """Strip a replicated column's type conversion if it preserves order, so that an index applies."""
+    """Strip a column's type conversion if it preserves order, so that an index applies."""
     match node:
-        case Call(_, (stored,), routine=_MirrorRead(keeps_order=True)):
+        case Call(_, (stored,), routine=Routine(keeps_order=True)):
             return stored
     return node
 

@@ -9,7 +9,9 @@ from itertools import product
 from operator import add, and_, eq, ge, gt, invert, le, lt, mul, ne, neg, not_, or_, sub, truediv, xor
 
 from stele.query.postgres import (
+    addresses,
     bytea,
+    day_times,
     floats,
     intervals,
     json_texts,
@@ -23,12 +25,14 @@ from stele.query.postgres import (
 from stele.query.postgres.casts import (
     NUMBERS,
     TIMES,
+    Convert,
     applied,
     can_coerce,
     check_equality,
     coerce,
     common_type,
     is_local,
+    order_of,
     same,
     settled,
     sortable,
@@ -41,6 +45,7 @@ from stele.query.postgres.types import (
     BOOL,
     BYTEA,
     FLOATS,
+    HELD_AS_PRINTED,
     INT4,
     INTEGERS,
     JSONB,
@@ -84,7 +89,7 @@ _COMPARED = [
         FLOATS,
         TIMES,
         *zip(("numeric", "text", "bpchar", "bool", "interval", "jsonb", "uuid", "bytea")),
-        *zip((*MIRRORED_ORDERED, *MIRRORED_UNORDERED)),
+        *zip((*HELD_AS_PRINTED, *MIRRORED_ORDERED, *MIRRORED_UNORDERED)),
     )
     for left, right in product(names, names)
 ]
@@ -148,6 +153,12 @@ def _of_times() -> Iterator[tuple[str, str, Compute]]:
     yield "+", "int4 date -> date", _swapped(times.plus_days)
     yield "-", "date int4 -> date", lambda at, days: times.plus_days(at, -days)
     yield "-", "date date -> int4", lambda left, right: times.difference(left, right).days
+    yield "+", "date time -> timestamp", day_times.on_day
+    yield "+", "time date -> timestamp", _swapped(day_times.on_day)
+    yield "+", "time interval -> time", day_times.plus
+    yield "+", "interval time -> time", _swapped(day_times.plus)
+    yield "-", "time interval -> time", lambda at, span: day_times.plus(at, intervals.negated(span))
+    yield "-", "time time -> interval", day_times.difference
     yield "+", "interval interval -> interval", intervals.added
     yield (
         "-",
@@ -162,6 +173,13 @@ def _of_times() -> Iterator[tuple[str, str, Compute]]:
         "interval float8 -> interval",
         lambda span, by: intervals.scaled(truediv, span, numeric.nonzero(by)),
     )
+
+
+def _of_addresses() -> Iterator[tuple[str, str, Compute]]:
+    for equal in ("", "="):
+        is_within = partial(addresses.is_within, bool(equal))
+        yield f"<<{equal}", "inet inet -> bool", is_within
+        yield f">>{equal}", "inet inet -> bool", _swapped(is_within)
 
 
 def _of_texts_and_jsonb() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
@@ -191,7 +209,7 @@ _STORED_AS_TEXT = Routine(
 OPERATORS: dict[str, list[Signature]] = defaultdict(list)
 """The signatures of each operator, except comparisons, LIKE and array operators."""
 
-for _name, _text, _compute in (*_of_numbers(), *_of_times(), *_of_texts_and_jsonb()):
+for _name, _text, _compute in (*_of_numbers(), *_of_times(), *_of_addresses(), *_of_texts_and_jsonb()):
     OPERATORS[_name].append(signature(_text, _compute))
 
 
@@ -279,9 +297,9 @@ def _for_comparison(value: Typed, type_: Type, other: Type) -> Typed:
     return coerce(found, TIMESTAMPTZ) if is_local(type_, other) else found
 
 
-def _compare(name: str) -> Binary:
+def _compare(name: str, key: Convert = same) -> Binary:
     compare: Binary = _COMPARISONS.get(name, ne)
-    return lambda left, right: compare(order_key(left), order_key(right))
+    return lambda left, right: compare(order_key(key(left)), order_key(key(right)))
 
 
 def _is_scalar(type_: Type) -> bool:
@@ -306,7 +324,7 @@ def _comparison(name: str, left: Typed, right: Typed, at: int) -> Typed:
     bounds = [*_local_bounds(name, left, right), *_local_bounds(MIRRORED.get(name, name), right, left)]
     left, right = comparable(left, right, at, "=" if name == _DISTINCT else name)
     if name not in ("=", "<>", _DISTINCT):
-        sortable(left)
+        left, right = Typed(sortable(left), left.type), Typed(sortable(right), right.type)
     is_constant = isinstance(left.node, Literal_) and isinstance(right.node, Literal_)
     if _is_scalar(left.type) and not is_constant:
         found = Operation(name, (left.node, right.node), at=at)
@@ -347,7 +365,7 @@ def quantified(name: str, left: Typed, array: Typed, is_all: bool, at: int = 0) 
         wanted = compared_types(left, element, at, name)[1]
         array = coerce(array, wanted.array)
         left, element = comparable(left, Typed(element.node, wanted), at, name)
-        array, test = coerce(array, element.type.array), _compare(name)
+        array, test = coerce(array, element.type.array), _compare(name, order_of(left.type))
         if name not in ("=", "<>"):
             sortable(left)
     elif name.removeprefix("!") in _LIKES:

@@ -54,6 +54,7 @@ from stele.rules.declaration import UNFIT, Declaration, Field
 from stele.rules.initial_values import filled, initial_values
 from stele.rules.labels import columns_by_label
 from stele.rules.sql import Sql
+from stele.rules.sql_fields import with_sql_types
 from stele.rules.table import TableEntry
 
 SERIES_LENGTH_MAX = 1_000_000
@@ -175,7 +176,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
             key = replace(source.key, scoped=True)
             columns = [Column("key", Typed(key, TEXT)), Column("data", self._column(read(source), JSONB))]
             return source, _entry(source, alias, columns, (key,))
-        fields = columns_by_label(declaration, entry.sql)
+        fields = columns_by_label(with_sql_types(declaration, entry.sql), entry.sql)
         columns = [Column(label, self._declared(source, each)) for label, each in fields.items()]
         return source, _entry(
             source, alias, columns, [read(source, each) for each in declaration.primary_key]
@@ -187,7 +188,8 @@ class SourceAnalyzer(ExpressionAnalyzer):
 
     def _column(self, field: tree.Node, type_: Type) -> Typed:
         found = casts.column(field, type_)
-        self.reads[found.node] = field
+        if type_.element.name != "interval":  # Equal intervals can have different texts.
+            self.reads[found.node] = field
         return found
 
     # The past.
@@ -242,7 +244,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
                 for name, each in CHANGE.fields.items()
             ]
             return source, _entry(source, alias, columns)
-        fields = columns_by_label(entry.declaration, entry.sql)
+        fields = columns_by_label(with_sql_types(entry.declaration or Declaration(), entry.sql), entry.sql)
         members = {
             "blockAddress": {},
             "hash": {},

@@ -212,6 +212,11 @@ class TableDraft:
             raise Invalid("42704", message, columns[0].at)
         return names
 
+    def _check_spelled_once(self, columns: Sequence[Identifier]) -> None:
+        """Refuse a key that would take equal values, such as '1 day' and '24 hours', for different ones."""
+        if any(of_field(self.column(each)).element.name == "interval" for each in columns):
+            raise unsupported("an interval in a key or unique index", columns[0].at)
+
     # Constraints and indexes.
 
     def _free_name(self, columns: Iterable[str], suffix: str, taken: Collection[str]) -> str:
@@ -245,6 +250,7 @@ class TableDraft:
             message = f'multiple primary keys for table "{self.label}" are not allowed'
             raise Invalid("42P16", message, columns[0].at)
         self.change(primary_key=self._listed(columns))
+        self._check_spelled_once(columns)
         for each in columns:
             self.change_column(each, replace(self.column(each), not_null=True))
         if name is not None and name.text in self._relations:
@@ -324,6 +330,8 @@ class TableDraft:
         names = self._listed(columns)
         if name is not None and name.text in self._relations:
             raise exists(name)
+        if unique:
+            self._check_spelled_once(columns)
         suffix = "key" if is_constraint else "idx"
         words = [each.text for each in columns]
         label = self._free_name(words, suffix, self._relations) if name is None else name.text
@@ -386,9 +394,8 @@ class TableDraft:
         self._name_sequences()
         self.declared = _noted(self.declared, "unique", self._unique)
         self._check(self.declared)
-        table = CreateTable(
-            self.table.name, {}, is_optional, self.declared, bool(self.write_once), self.sql.stored
-        )
+        stored, sql = split_not_nulls(self.declared, self.sql)
+        table = CreateTable(self.table.name, {}, is_optional, stored, bool(self.write_once), sql.stored)
         return [table, *self._created]
 
     def alteration(self) -> list[Step]:

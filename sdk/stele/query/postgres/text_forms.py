@@ -8,8 +8,10 @@ from decimal import Decimal
 from functools import partial
 
 from stele.query.postgres import (
+    addresses,
     arrays,
     bytea,
+    day_times,
     floats,
     intervals,
     json_texts,
@@ -22,14 +24,14 @@ from stele.query.postgres import (
 )
 from stele.query.postgres.numeric import SPACES
 from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, invalid_text, unsupported
-from stele.query.postgres.types import FLOATS, INTEGERS, MIRRORED_UNORDERED, Type
+from stele.query.postgres.types import FLOATS, HELD_AS_PRINTED, INTEGERS, MIRRORED_UNORDERED, Type
 from stele.query.values.decimals import DeclaredDecimal, decimal_text
 from stele.query.values.model import MISSING, Value, kind_of
 from stele.query.values.timestamps import Timestamp
 
 _TIMES = ("date", "timestamp", "timestamptz")
 _TEXTS = ("text", "varchar", "bpchar", "uuid", "bytea", "unknown", "anyenum", "json")
-_MIRRORED_TEXTS = (*MIRRORED_UNORDERED, "time", "macaddr", "varbit", "xml", "record", "other")
+_MIRRORED_TEXTS = (*MIRRORED_UNORDERED, "macaddr", "varbit", "xml", "record", "other")
 _TRUTHS = {
     word[:length]: truth
     for words, truth in ((("true", "yes", "on", "1"), True), (("false", "no", "off", "0"), False))
@@ -74,14 +76,16 @@ _READERS: dict[str, Callable[[str], Value]] = {
     "bpchar": lambda text: _read_text(text).rstrip(" "),
     "bool": _read_bool,
     "numeric": numeric.read_numeric,
+    "time": day_times.read,
     "interval": intervals.read,
+    **{name: partial(addresses.read, name) for name in ("inet", "cidr")},
     "json": json_texts.read,
     "jsonb": jsonb.read,
     "uuid": _read_uuid,
     "bytea": bytea.read,
 }
 _WRITERS: dict[str, Callable[[Value], str]] = {
-    **dict.fromkeys((*_TEXTS, *_MIRRORED_TEXTS, *INTEGERS, "oid"), str),
+    **dict.fromkeys((*_TEXTS, *HELD_AS_PRINTED, *_MIRRORED_TEXTS, *INTEGERS, "oid"), str),
     **{name: partial(floats.write, name) for name in FLOATS},
     "bool": lambda value: "t" if value else "f",
     "numeric": decimal_text,
@@ -90,7 +94,7 @@ _WRITERS: dict[str, Callable[[Value], str]] = {
     "money": lambda value: f"{'-' * (value < 0)}${value.copy_abs():,.2f}",
 }
 _HELD_AS: dict[str, tuple[type, ...]] = {
-    **dict.fromkeys((*_TEXTS, *_MIRRORED_TEXTS), (str,)),
+    **dict.fromkeys((*_TEXTS, *HELD_AS_PRINTED, *_MIRRORED_TEXTS), (str,)),
     **dict.fromkeys((*INTEGERS, "oid"), (int,)),
     **dict.fromkeys(FLOATS, (float, int)),
     **dict.fromkeys(_TIMES, (Timestamp,)),

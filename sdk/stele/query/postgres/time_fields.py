@@ -8,6 +8,7 @@ from datetime import UTC, datetime, tzinfo
 from decimal import Decimal
 
 from stele.query.errors import EvaluationFailed
+from stele.query.postgres import day_times
 from stele.query.postgres.intervals import (
     DAY_S,
     DAY_US,
@@ -95,7 +96,11 @@ def _of_interval(text: str, value: Interval) -> Decimal | int:
     return split(value.months, UNIT_MONTHS[unit])[0]
 
 
-def extract(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interval) -> Decimal:
+def extract(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interval | str) -> Decimal:
+    if isinstance(value, str):
+        if _unit(text) not in (*UNIT_US, "epoch"):
+            raise _wrong_unit(text)
+        value = day_times.to_interval(value)
     if isinstance(value, Interval):
         return numeric(_of_interval(text, value))
     unit = _unit(text)
@@ -112,7 +117,7 @@ def extract(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interval
     raise _wrong_unit(text)
 
 
-def date_part(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interval) -> float:
+def date_part(type_name: str, zone: tzinfo, text: str, value: Timestamp | Interval | str) -> float:
     """As `extract`, but with the rounding errors of PostgreSQL's floats."""
     unit, exact = _unit(text), extract("timestamp" if type_name == "date" else type_name, zone, text, value)
     if unit in _DECIMALS:
@@ -142,6 +147,16 @@ def truncated(zone: tzinfo, text: str, value: Timestamp) -> Timestamp:
     if unit in UNIT_US:
         return timestamp(moved(clock_of(value), (clock_of(found) - clock) // MICROSECOND))
     return to_instant(zone, found)
+
+
+def truncated_interval(text: str, value: Interval) -> Interval:
+    unit, months_of = _unit(text), UNIT_MONTHS | {"quarter": 3}
+    if unit in months_of:
+        return Interval(value.months - split(value.months, months_of[unit])[1])
+    if unit != "day" and unit not in UNIT_US:
+        raise _wrong_unit(text)
+    rest_us = value.time_us if unit == "day" else split(value.time_us, UNIT_US[unit])[1]
+    return Interval(value.months, value.days, value.time_us - rest_us)
 
 
 def truncated_in(text: str, value: Timestamp, zone: str) -> Timestamp:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, Invalid, unsupported
 from stele.query.syntax.tree import Node
 from stele.rules.declaration import PRECISION_MAX, Field, Subtype
+from stele.rules.sql_fields import sql_field
 from stele.rules.subtypes import LENGTH_MAX, SUBTYPES
 
 LISTED: Final = {
@@ -33,11 +34,14 @@ LISTED: Final = {
     "date": (1082, 1182, "date", "D", 4),
     "timestamp": (1114, 1115, "timestamp without time zone", "D", 8),
     "timestamptz": (1184, 1185, "timestamp with time zone", "D", 8),
+    "time": (1083, 1183, "time without time zone", "D", 8),
     "interval": (1186, 1187, "interval", "T", 16),
     "json": (114, 199, "json", "U", -1),
     "jsonb": (3802, 3807, "jsonb", "U", -1),
     "uuid": (2950, 2951, "uuid", "U", 16),
     "bytea": (17, 1001, "bytea", "U", -1),
+    "inet": (869, 1041, "inet", "I", -1),
+    "cidr": (650, 651, "cidr", "I", -1),
     "unknown": (705, 0, "unknown", "X", -2),
 }
 OIDS: Final = {name: each[0] for name, each in LISTED.items()} | {
@@ -49,20 +53,22 @@ _ONLY_SCALAR = {
     "cidr": 650, "macaddr": 829, "time": 1083, "timetz": 1266, "varbit": 1562, "int4range": 3904,
     "daterange": 3912, "int8range": 3926,
 }  # fmt: skip
-"""The OIDs of replicated PostgreSQL types that have no array type of their own in Stele.
+"""The OIDs of PostgreSQL types whose replicated arrays have no type of their own in Stele.
 
 Their arrays get the catch-all array type `_other`, which is the name that stored declarations have.
 """
-_ONLY_MIRRORED = _ONLY_SCALAR | {
-    "oid": 26, "xml": 142, "money": 790, "inet": 869, "record": 2249, "anyenum": 3500, "other": 0
+_ONLY_MIRRORED = {name: oid for name, oid in _ONLY_SCALAR.items() if name not in LISTED} | {
+    "oid": 26, "xml": 142, "money": 790, "record": 2249, "anyenum": 3500, "other": 0
 }  # fmt: skip
 """The OIDs of types that replicated columns can have but statements cannot name. `other` is a catch-all."""
 _NAMES = {oid: name for name, oid in (OIDS | _ONLY_MIRRORED).items() if name[0] != "_"}
 _NAMES |= {19: "text", 1560: "varbit"}  # name and bit
 
-MIRRORED_ORDERED: Final = ("time", "money", "oid", "macaddr", "varbit")
-MIRRORED_UNORDERED: Final = ("anyenum", "inet", "cidr", "timetz", "int4range", "int8range", "daterange")
+MIRRORED_ORDERED: Final = ("money", "oid", "macaddr", "varbit")
+MIRRORED_UNORDERED: Final = ("anyenum", "timetz", "int4range", "int8range", "daterange")
 """Mirrored types whose stored forms can be tested for equality, but sort differently than the values."""
+HELD_AS_PRINTED: Final = ("time", "inet", "cidr")
+"""The types whose values are their canonical texts, in the engine and in documents."""
 
 _ALIASES = {each[2]: name for name, each in LISTED.items()} | {
     "int": "int4",
@@ -128,6 +134,13 @@ class Type(NamedTuple):
         if self.name in OIDS or self.element.name == "oid":
             return self
         return TEXT.array if self.is_array else TEXT
+
+    @property
+    def described_in_mirror(self) -> Type:
+        """As `described`, for mirrored tables. Their clients expect texts for times and addresses."""
+        if self.element.name in HELD_AS_PRINTED:
+            return TEXT.array if self.is_array else TEXT
+        return self.described
 
     @property
     def arguments(self) -> tuple[int, ...]:
@@ -207,7 +220,7 @@ def type_named(name: str, arguments: Sequence[int] = (), at: int = 0) -> Type:
             if not 0 <= scale <= precision:
                 raise unsupported("a scale that is negative or exceeds the precision", at)
             return Type(found, (precision << 16 | scale) + _HEADER)
-        case "timestamp" | "timestamptz", (digits,) if digits >= 0:
+        case "time" | "timestamp" | "timestamptz", (digits,) if digits >= 0:
             return Type(found, min(digits, SECOND_DIGITS))
         case "interval", _:
             raise unsupported("a precision of an interval", at)
@@ -233,6 +246,8 @@ _MIRRORING_FIELDS = {name: each.released_form for name, each in _FIELDS.items()}
 
 def of_field(field: Field) -> Type:
     """The type of a declared field. Objects are jsonb, as are arrays of anything but declared scalars."""
+    if field.sql_type:
+        return _spelled(field.sql_type)
     if field.digits is not None:
         return Type(field.subtype, field.digits)
     if field.subtype:
@@ -248,16 +263,18 @@ def of_field(field: Field) -> Type:
 
 def field_of(type_: Type, at: int) -> Field:
     """The field definition that stores a column of PostgreSQL type `type_`. Raises Invalid if none can."""
-    found = _FIELDS.get(type_.element.name)
+    found = _FIELDS.get(type_.name)
     match type_.name, type_.arguments:
         case "json", _:
             return Field("STRING").with_note("type", JSON.name)
-        case _ if found is None or type_.name == "_jsonb":
-            pass
-        case _ if type_.is_array:
+        case _ if type_.is_array and type_.element not in (JSON, JSONB):
             return Field("ARRAY", items=field_of(type_.element, at))
         case "numeric", (precision, scale) if precision <= PRECISION_MAX:
             return Field("DECIMAL", precision=precision, scale=scale)
+        case ("numeric", (_, _)) | ("time" | "interval" | "inet" | "cidr", _):
+            return sql_field(_spelling(type_))
+        case _ if found is None:
+            pass
         case "varchar" | "bpchar", (length,):
             return replace(found, length=length)
         case "timestamp" | "timestamptz", (digits,):
@@ -270,7 +287,7 @@ def field_of(type_: Type, at: int) -> Field:
 def with_oid(oid: int, modifier: int) -> Type:
     """The type of a mirrored column that is neither a domain nor an array."""
     name = _NAMES.get(oid, OTHER.name)
-    return Type(name, modifier if name in LISTED and name != "interval" else -1)
+    return Type(name, modifier if name in LISTED and name not in ("time", "interval") else -1)
 
 
 def mirroring_field(type_: Type) -> Field:
@@ -292,16 +309,25 @@ def mirrors_text(type_: Type) -> str:
     """Format a type for `Field.mirrors`, such as `numeric(10,2)`."""
     if type_.is_array and type_.element.name in _ONLY_SCALAR:
         return OTHER.array.name
+    return _spelling(type_)
+
+
+def _spelling(type_: Type) -> str:
     return f"{type_.name}({','.join(map(str, type_.arguments))})" if type_.arguments else type_.name
+
+
+def _spelled(text: str) -> Type:
+    name, *arguments = text.rstrip(")").replace("(", ",").split(",")
+    return type_named(name, [*map(int, arguments)])
 
 
 def of_column(field: Field) -> Type:
     """A field's PostgreSQL type in queries. A replicated field has its source column's type."""
     if not field.mirrors:
         return of_field(field)
-    name, *arguments = field.mirrors.rstrip(")").replace("(", ",").split(",")
+    name = field.mirrors.partition("(")[0]
     if name == UNKNOWN.name:
         return OTHER
     with suppress(Invalid):  # The dialect lacks some types and modifiers.
-        return type_named(name, [*map(int, arguments)])
+        return _spelled(field.mirrors)
     return Type(name) if name in OIDS or name.removeprefix("_") in _ONLY_MIRRORED else OTHER

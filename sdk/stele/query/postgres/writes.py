@@ -25,7 +25,7 @@ from stele.query.syntax import tree
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Value
 from stele.query.values.routines import Routine
-from stele.rules.declaration import Field
+from stele.rules.declaration import Declaration, Field
 from stele.rules.labels import columns_by_label
 
 _GENERATED_ALWAYS = "428C9"
@@ -45,9 +45,9 @@ class _WriteAnalyzer:
         self._table = table = table_named(tables, node.table.name)
         self._require(table.may_write)
         self._is_declared = bool(table.declaration and table.declaration.fields)
-        declared = table.declaration.fields if table.declaration else ()
+        declared = (table.typed_declaration or Declaration()).fields
         self._fields = {each.name: each for each in declared or _KEY_AND_DATA}
-        self._labelled = columns_by_label(table.declaration, table.sql) or self._fields
+        self._labelled = columns_by_label(table.typed_declaration, table.sql) or self._fields
         self._identities = {each.name: found for each in declared if (found := each.notes.identity)}
         self._constraints = Constraints(table, tables.values())
         self._related = tuple(map(exact, self._constraints.related))

@@ -13,6 +13,7 @@ from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration
 from stele.rules.initial_values import initials_among
 from stele.rules.sql import NO_SQL, Sql
+from stele.rules.sql_fields import with_sql_types
 from stele.rules.table import TableEntry
 
 
@@ -98,6 +99,11 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     @property
     def declaration(self) -> Declaration | None:
         return self.entry.declaration
+
+    @property
+    def typed_declaration(self) -> Declaration | None:
+        """The declaration with the types that only `sql` names."""
+        return self.declaration and with_sql_types(self.declaration, self.entry.sql)
 
     @property
     def sql(self) -> Sql:

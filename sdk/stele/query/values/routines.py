@@ -29,6 +29,8 @@ class Routine:
     fold: Callable[[list[Value]], list[Value]] | None = None
     shortcut: Callable[[Any], Any] | None = None
     """Rewrites a call to a cheaper one, or returns None. Not valid after rows have been grouped."""
+    keeps_order: bool = False
+    """Whether it converts a stored field, whose values compare as the converted ones do."""
 
     @property
     def reads_column(self) -> bool:
