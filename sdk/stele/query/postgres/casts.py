@@ -333,7 +333,10 @@ _TO_STORED: dict[str, Convert] = {
     "interval": intervals.write_iso,
     **dict.fromkeys(FLOATS, _stored_float),
 }
-_ORDER_KEYS: dict[str, Convert] = dict.fromkeys(("inet", "cidr"), addresses.order_key)
+_ORDER_KEYS: dict[str, Convert] = {
+    "jsonb": jsonb.ranked,
+    **dict.fromkeys(("inet", "cidr"), addresses.order_key),
+}
 
 
 def stored(value: Typed) -> Node:
@@ -352,7 +355,7 @@ def order_of(type_: Type) -> Convert:
 def sortable(value: Typed) -> Node:
     """A key for ORDER BY. Raises Invalid for a type that the engine would sort differently."""
     check_equality(value.type, value.node.at)
-    if value.type.element.name in ("jsonb", *MIRRORED_UNORDERED):
+    if value.type.element.name in MIRRORED_UNORDERED:
         raise unsupported(f"the order of {value.type.element} values", value.node.at)
     if (key := order_of(value.type)) is same:
         return settled(value).node

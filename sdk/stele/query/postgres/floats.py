@@ -10,7 +10,8 @@ import math
 import struct
 from collections.abc import Callable, Sequence
 from decimal import ROUND_DOWN, ROUND_HALF_EVEN, ROUND_UP, Context, Decimal
-from functools import reduce
+from functools import partial, reduce
+from typing import TypeVar
 
 from stele.query.postgres.numeric import EXACT, NOT_FINITE, SPACES, nonzero
 from stele.query.postgres.sqlstates import OUT_OF_RANGE, Failed, invalid_text, unsupported_value
@@ -23,6 +24,9 @@ DIGITS = {"float4": 6, "float8": 15}
 A float with more integer digits than this is printed with an exponent.
 """
 
+UNDEFINED_POWER = "the power of zero or of a negative number is undefined here"
+
+_Number = TypeVar("_Number", float, Decimal)
 _SINGLE = struct.Struct("f")
 _BITS = {"float4": 24, "float8": 53}
 _EXPONENT_MIN = {"float4": -149, "float8": -1074}
@@ -104,7 +108,7 @@ def power(base: float, exponent: float) -> float:
     except OverflowError:
         return checked(math.inf)
     except ValueError:
-        raise Failed("2201F", "the power of zero or of a negative number is undefined here") from None
+        raise Failed("2201F", UNDEFINED_POWER) from None
 
 
 def exponential(value: float) -> float:
@@ -114,10 +118,35 @@ def exponential(value: float) -> float:
         return checked(math.inf)
 
 
-def logarithm(compute: Callable[[float], float], value: float) -> float:
+def logarithm(compute: Callable[[_Number], _Number], value: _Number) -> _Number:
     if value <= 0:
         raise Failed("2201E", f"cannot take logarithm of {'a negative number' if value else 'zero'}")
     return compute(value)
+
+
+def _arc(compute: Callable[[float], float], value: float) -> float:
+    if abs(value) > 1:
+        raise Failed(OUT_OF_RANGE, "input is out of range")
+    return compute(value)
+
+
+def _cotangent(value: float) -> float:
+    if not value or math.isinf(found := 1 / math.tan(value)):
+        raise unsupported_value("NaN or infinity")
+    return found
+
+
+TRIGONOMETRY: dict[str, Callable[[float], float]] = {
+    "sin": math.sin,
+    "cos": math.cos,
+    "tan": math.tan,
+    "cot": _cotangent,
+    "asin": partial(_arc, math.asin),
+    "acos": partial(_arc, math.acos),
+    "atan": math.atan,
+    "degrees": lambda value: ARITHMETIC["/"](value, math.pi / 180),
+    "radians": lambda value: ARITHMETIC["*"](value, math.pi / 180),
+}
 
 
 def whole(rounding: Callable[[float], int], value: float) -> float:

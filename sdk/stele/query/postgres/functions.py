@@ -20,8 +20,10 @@ from stele.query.postgres import (
     intervals,
     json_texts,
     jsonb,
+    jsonb_edits,
     letters,
     numeric,
+    powers,
     quoting,
     regex,
     text_forms,
@@ -36,6 +38,7 @@ from stele.query.postgres.casts import (
     TIMES,
     Convert,
     applied,
+    can_coerce,
     coerce,
     for_comparing,
     for_each,
@@ -46,7 +49,7 @@ from stele.query.postgres.casts import (
     then,
     unified,
 )
-from stele.query.postgres.operators import OPERATORS, array_of, compared_types, concatenated, padded
+from stele.query.postgres.operators import OPERATORS, array_of, compared_types, concatenated, operator, padded
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.signatures import Compute, Signature, Zoned, resolved, signature, undefined, zoned
 from stele.query.postgres.sqlstates import (
@@ -135,7 +138,13 @@ def _of_numbers() -> Iterator[_Entry]:
     yield "exp", "float8 -> float8", floats.exponential
     yield "ln", "float8 -> float8", partial(floats.logarithm, math.log)
     yield "log log10", "float8 -> float8", partial(floats.logarithm, math.log10)
-    yield "exp ln log log10", "numeric -> numeric", None
+    yield "exp", "numeric -> numeric", powers.exp
+    yield "ln", "numeric -> numeric", powers.ln
+    yield "log log10", "numeric -> numeric", partial(powers.log, Decimal(10))
+    yield "log", "numeric numeric -> numeric", powers.log
+    for name, compute in floats.TRIGONOMETRY.items():
+        yield name, "float8 -> float8", compute
+    yield "atan2", "float8 float8 -> float8", math.atan2
     yield "pi", "-> float8", lambda: math.pi
 
 
@@ -213,6 +222,8 @@ def _of_times_and_jsonb() -> Iterator[_Entry]:
     yield "make_date", "int4 int4 int4 -> date", then(times.midnight, times.day)
     yield "jsonb_typeof", "jsonb -> text", jsonb.kind
     yield "jsonb_array_length", "jsonb -> int4", jsonb.array_length
+    for more in ("", "bool"):
+        yield "jsonb_set", f"jsonb _text jsonb {more} -> jsonb", jsonb_edits.with_value
     yield "json_typeof", "json -> text", json_texts.kind
     yield "json_array_length", "json -> int4", json_texts.array_length
 
@@ -356,6 +367,16 @@ def _built(name: str, arguments: Sequence[Typed], at: int) -> Typed:
     return applied(name, compute, arguments, result, at, "all")
 
 
+def _at_path(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    """jsonb_extract_path, jsonb_extract_path_text, and their json variants."""
+    whole, *steps = arguments
+    type_ = JSONB if "jsonb" in name else JSON
+    if not can_coerce(whole.type, type_) or not all(can_coerce(each.type, TEXT) for each in steps):
+        raise undefined(name, arguments, at)
+    path = array_of(steps, at, TEXT.array)
+    return operator("#>>" if name.endswith("text") else "#>", (coerce(whole, type_), path), at)
+
+
 def _typed(value: Typed, at: int) -> Typed:
     if value.type == UNKNOWN:
         raise Invalid(WRONG_TYPE, "could not determine polymorphic type because input has type unknown", at)
@@ -397,6 +418,8 @@ GENERIC: dict[str, tuple[int, int, Callable[[str, Sequence[Typed], int], Typed]]
     **dict.fromkeys(("to_json", "to_jsonb"), (1, 1, _built)),
     **dict.fromkeys(("json_build_array", "json_build_object"), (0, _ARGUMENTS_MAX, _built)),
     **dict.fromkeys(("jsonb_build_array", "jsonb_build_object"), (0, _ARGUMENTS_MAX, _built)),
+    **dict.fromkeys(("json_extract_path", "json_extract_path_text"), (2, _ARGUMENTS_MAX, _at_path)),
+    **dict.fromkeys(("jsonb_extract_path", "jsonb_extract_path_text"), (2, _ARGUMENTS_MAX, _at_path)),
     "cardinality": (1, 1, _of_array),
     **dict.fromkeys(
         ("array_length", "array_lower", "array_upper", "array_to_string", "array_append", "array_cat"),

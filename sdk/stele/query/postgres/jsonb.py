@@ -7,7 +7,7 @@ Values are decoded JSON, whose numbers may also be Decimal. A top-level JSON nul
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from decimal import Decimal
 from typing import Final
@@ -39,6 +39,7 @@ NULL: Final = JsonNull()
 
 _DEPTH_MAX = 100
 _KINDS = {dict: "object", list: "array", str: "string", bool: "boolean", JsonNull: "null"}
+_KINDS_IN_ORDER = ("null", "string", "number", "boolean", "array", "object")
 
 
 def kind(value: Value) -> str:
@@ -113,10 +114,26 @@ def read(text: str) -> Value:
         raise Failed(LIMIT_EXCEEDED, f"jsonb is nested more than {_DEPTH_MAX} levels deep") from None
 
 
+def _names(value: dict[str, Value]) -> list[str]:
+    return sorted(value, key=lambda name: (len(name.encode()), name))
+
+
+def ranked(value: Value) -> list[Value]:
+    """A list that the engine sorts as PostgreSQL sorts the value. An empty array is the least of all."""
+    return [] if value == [] else _ranked(value)
+
+
+def _ranked(value: Value) -> list[Value]:
+    rank = _KINDS_IN_ORDER.index(kind(_outer(value)))
+    if type(value) is dict:
+        return [rank, len(value), *[[name, _ranked(value[name])] for name in _names(value)]]
+    return [rank, len(value), *map(_ranked, value)] if type(value) is list else [rank, inner(value)]
+
+
 def write(value: Value) -> str:
     if type(value) is dict:
-        names = sorted(value, key=lambda name: (len(name.encode()), name))
-        return bounded("{" + ", ".join([f"{write(name)}: {write(value[name])}" for name in names]) + "}")
+        members = [f"{write(name)}: {write(value[name])}" for name in _names(value)]
+        return bounded("{" + ", ".join(members) + "}")
     if type(value) is list:
         return bounded(f"[{', '.join(map(write, value))}]")
     if is_number(value):
@@ -161,6 +178,13 @@ def has(value: Value, name: str) -> bool:
     return name in value if type(value) in (dict, list) else type(value) is str and value == name
 
 
+def has_names(quantifier: Callable[[Iterable[bool]], bool], value: Value, names: list[str | None]) -> bool:
+    """`?|` with `any`, and `?&` with `all`."""
+    items = value if type(value) in (dict, list) else [value]
+    present = {each for each in items if type(each) is str}
+    return quantifier(each in present for each in names if each is not None)
+
+
 def contains(value: Value, part: Value) -> bool:
     steps = 0
 
@@ -184,14 +208,6 @@ def joined(left: Value, right: Value) -> Value:
     return checked(
         [item for each in (left, right) for item in (each if type(each) is list else [inner(each)])]
     )
-
-
-def without(value: Value, name: str) -> Value:
-    if type(value) is dict:
-        return {other: each for other, each in value.items() if other != name}
-    if type(value) is not list:
-        raise Failed(INVALID_ARGUMENT, "cannot delete from scalar")
-    return [each for each in value if each != name]
 
 
 def checked(value: Value) -> Value:

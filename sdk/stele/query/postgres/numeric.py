@@ -27,10 +27,10 @@ EXACT = Context(prec=5 * DIGITS_MAX, Emin=MIN_EMIN, Emax=MAX_EMAX, rounding=ROUN
 """A decimal context with enough precision for arithmetic on two numbers within the DIGITS_MAX limit."""
 
 _SIGNIFICANT_DIGITS = 16
-"""The minimum number of significant digits in a quotient or square root."""
+"""The minimum number of significant digits in an inexact result."""
 
 _SCALE_MAX = 1000
-"""The maximum scale of a quotient or square root."""
+"""The maximum scale of an inexact result."""
 
 _GROUP_DIGITS = 4
 """Decimal digits per base-10,000 digit of PostgreSQL's numeric. Its result scales depend on this base."""
@@ -134,13 +134,16 @@ def _leading(value: Decimal) -> tuple[int, int]:
     return weight, int(value.copy_abs().scaleb(-weight * _GROUP_DIGITS, EXACT))
 
 
+def result_scale(weight: int, *arguments: Decimal) -> int:
+    """The scale of an inexact result of about 10^`weight`."""
+    return min(max(0, _SIGNIFICANT_DIGITS - weight, *map(scale_of, arguments)), _SCALE_MAX)
+
+
 def quotient(left: Decimal, right: Decimal) -> Decimal:
     """Divide, and round to the scale that PostgreSQL's `select_div_scale` chooses."""
     (weight, first), (other_weight, other_first) = _leading(left), _leading(nonzero(right))
     weight -= other_weight + (first <= other_first)
-    scale = min(
-        max(_SIGNIFICANT_DIGITS - weight * _GROUP_DIGITS, scale_of(left), scale_of(right)), _SCALE_MAX
-    )
+    scale = result_scale(weight * _GROUP_DIGITS, left, right)
     longer = EXACT.divide_int(left.scaleb(scale + 1, EXACT), right)
     return rounded(longer.scaleb(-scale - 1, EXACT), scale)
 
@@ -154,7 +157,7 @@ def square_root(value: Decimal, scale: int | None = None) -> Decimal:
     check_root(value)
     if scale is None:
         digits = _leading(value)[0] * _GROUP_DIGITS // 2 + 1
-        scale = min(max(_SIGNIFICANT_DIGITS - digits, scale_of(value)), _SCALE_MAX)
+        scale = result_scale(digits, value)
     longer = math.isqrt(int(value.scaleb(2 * scale + 2, EXACT)))
     return rounded(Decimal(longer).scaleb(-scale - 1, EXACT), scale)
 

@@ -16,7 +16,9 @@ from stele.query.postgres import (
     intervals,
     json_texts,
     jsonb,
+    jsonb_edits,
     numeric,
+    powers,
     regex,
     text_forms,
     texts,
@@ -133,7 +135,7 @@ def _of_numbers() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
         lambda left, right: numeric.numeric(numeric.EXACT.remainder(left, numeric.nonzero(right))),
     )
     yield "-", "numeric -> numeric", _negative
-    yield "^", both, None
+    yield "^", both, powers.power
     yield "^", "float8 float8 -> float8", floats.power
 
 
@@ -196,7 +198,12 @@ def _of_texts_and_jsonb() -> Iterator[tuple[str, str, Callable[..., Value] | Non
             yield name, f"{each} {step} -> {each}", find
             yield f"{name}>", f"{each} {step} -> text", then(find, module.as_text)
     yield "||", "jsonb jsonb -> jsonb", jsonb.joined
-    yield "-", "jsonb text -> jsonb", jsonb.without
+    yield "-", "jsonb text -> jsonb", lambda value, name: jsonb_edits.without_names(value, [name])
+    yield "-", "jsonb _text -> jsonb", jsonb_edits.without_names
+    yield "-", "jsonb int4 -> jsonb", jsonb_edits.without_element
+    yield "#-", "jsonb _text -> jsonb", jsonb_edits.without_path
+    yield "?|", "jsonb _text -> bool", partial(jsonb.has_names, any)
+    yield "?&", "jsonb _text -> bool", partial(jsonb.has_names, all)
     yield "?", "jsonb text -> bool", jsonb.has
     yield "@>", "jsonb jsonb -> bool", jsonb.contains
     yield "<@", "jsonb jsonb -> bool", _swapped(jsonb.contains)
