@@ -68,12 +68,15 @@ MIGRATIONS = (
         ALTER TABLE players DROP email;
         ALTER TABLE players ADD mail text;
         UPDATE players SET mail = 'new@x' WHERE id = 3;
+        CREATE TABLE games (starts time PRIMARY KEY, lasts interval, host inet, fee decimal(65, 30));
+        INSERT INTO games VALUES ('9:30', '90 minutes', '::0:1', 2.5);
         COMMENT ON TABLE clubs IS 'the league';
         COMMENT ON COLUMN players.level IS 'from 1 to 9'""",
         {
             "SELECT * FROM players": "1 1 5 None, 2 1 6 None, 3 2 5 new@x, 4 2 5 None",
             "SELECT id FROM players WHERE level = 5": "1, 3, 4",
             "SELECT id FROM clubs WHERE land = 'nl' AND name = 'red'": "1",
+            "SELECT starts + lasts, host, scale(fee) FROM games": "11:00:00 ::1 30",
         },
         {"INSERT INTO clubs VALUES (9, 'red')": "23505", "UPDATE players SET level = NULL": "23502"},
     ),

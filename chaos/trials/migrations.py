@@ -33,7 +33,7 @@ _INSTALLATION = (
 _MIGRATION = (
     "INSERT INTO versions VALUES ({number})",
     "ALTER TABLE parents ADD new int NOT NULL DEFAULT 1",
-    "CREATE TABLE t{number} (id serial PRIMARY KEY)",
+    "CREATE TABLE t{number} (id serial PRIMARY KEY, lasts interval DEFAULT '1 day')",
     "INSERT INTO t{number} DEFAULT VALUES",
     "ALTER TABLE parents RENAME new TO c{number}",
 )

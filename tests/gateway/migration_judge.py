@@ -16,9 +16,10 @@ VALUES = {
     "text": ("''", "'x'", "'y'", "'z'", "NULL"),
     "boolean": ("true", "false", "NULL"),
     "numeric": ("1.50", "2.00", "NULL"),
+    "inet": ("'9.0.0.1'", "'10.0.0.1/32'", "'10.0.0.1'", "NULL"),
     "date": ("'2020-01-02'", "'2021-03-04'", "NULL"),
 }
-TYPES = ("integer", "integer", "integer", "text", "boolean", "numeric(6,2)", "date")
+TYPES = ("integer", "integer", "integer", "text", "boolean", "numeric(6,2)", "date", "inet")
 ACTIONS = ("NO ACTION", "RESTRICT", "CASCADE", "CASCADE", "SET NULL")
 SCHEMA = (
     "CREATE TABLE ta (k int PRIMARY KEY, a text, b int)",

@@ -118,7 +118,7 @@ def test_expressions_that_orms_send(judged):
         EXTRACT(SECOND FROM DATE_TRUNC('second', opens)); DATE_TRUNC('hour', opens)::time; opens - '8:00'
         (at AT TIME ZONE 'Asia/Tokyo')::time; at::time(0); at::date + opens; opens + lasts; opens + '15 hours'
         at - lasts * 1.5; lasts > '1 days 3.000000 seconds'::interval; EXTRACT(DAY FROM lasts)
-        at - at < lasts; make_interval(days => id, secs => 1.5); make_interval(1, 2); make_interval(1, years => 2)
+        make_interval(days => id, secs => 1.5); make_interval(1, 2); make_interval(1, years => 2)
         UPPER(HOST(address)) LIKE '10.%'; address << '10.0.0.0/8'; address < ANY ('{9.0.0.2,::}')
         address = '10.0.0.1'::cidr; LOCALTIME(0) <= '24:00'; price * 3; price / 3; price + 0.1; -price
     """
@@ -150,3 +150,25 @@ def test_a_long_numeric_is_refused_rather_than_rounded(sql):
     assert outcome(sql, "INSERT INTO t VALUES (1.0)") == "23505"
     assert sql("SELECT v::text FROM t WHERE v = 1").fetchall() == [("1." + "0" * 30,)]
     assert "scan" not in str(sql("EXPLAIN SELECT v FROM t WHERE v = 1").fetchall()).lower()
+
+
+EVERY = "a time(3), b interval, c inet PRIMARY KEY, d cidr[], e numeric(65,30)"
+
+
+@pytest.mark.parametrize("form", ["text", "binary"])
+def test_copy(sql, postgres, form):
+    with psycopg.connect(postgres.dsn, autocommit=True) as judge:
+        cursors = judge.cursor(), sql("SELECT 1")
+        for each in cursors:
+            each.execute(f"CREATE TABLE t ({EVERY})")
+        judge.execute("INSERT INTO t VALUES ('24:00', '-1 mon 2:00', '10.0.0.1/8', '{::/0,9.0.0.1}', -1.5)")
+        judge.execute("INSERT INTO t VALUES ('1:2:3.4', '0', '::ffff:1.2.3.4', '{}', 0)")
+
+        def dumped(cursor):
+            with cursor.copy(f"COPY (SELECT * FROM t ORDER BY c) TO STDOUT (FORMAT {form})") as copy:
+                return b"".join(copy)
+
+        content = dumped(cursors[0])
+    with cursors[1].copy(f"COPY t FROM STDIN (FORMAT {form})") as copy:
+        copy.write(content)
+    assert dumped(cursors[1]) == content

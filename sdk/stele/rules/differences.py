@@ -10,6 +10,7 @@ from stele.rules.conditions import condition_text
 from stele.rules.declaration import Condition, Declaration, Field, folded, path_text, quoted, type_text
 from stele.rules.references import Defined, keys_of, with_keys
 from stele.rules.sql import ForeignKey
+from stele.rules.sql_fields import with_sql_types
 
 _LISTED_MAX = 20
 
@@ -47,8 +48,8 @@ def ignored(what: str, facts: str) -> str:
 
 
 def comparable(table: Defined) -> Declaration:
-    """A table's declaration with all its foreign keys and their deferral, for `rules_in`."""
-    declared = with_keys(table) or Declaration()
+    """A table's declaration with its types, its foreign keys and their deferral, for `rules_in`."""
+    declared = with_sql_types(with_keys(table) or Declaration(), table.sql)
     deferred = [each for each in keys_of(table) if isinstance(each, ForeignKey) and each.deferred]
     fields = [
         field.with_more_notes("deferred", *[each.name for each in deferred if each.columns[0] == field.name])

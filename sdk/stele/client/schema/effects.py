@@ -110,7 +110,8 @@ def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
         return isinstance(effect, DropTable)
     match effect:
         case CreateTable():
-            return table.created_seq > seq and _is_like(table, effect.declaration, effect.write_once)
+            declared = effect.declaration and with_not_nulls(effect.declaration, effect.sql)
+            return table.created_seq > seq and _is_like(table, declared, effect.write_once)
         case Redeclare():
             sql = table.sql if effect.sql is None else effect.sql
             has_keys = (sql or NO_SQL).foreign_keys == (table.sql or NO_SQL).foreign_keys

@@ -22,6 +22,7 @@ from stele.rules.declaration import (
 )
 from stele.rules.differences import ignored_warnings, rules_in
 from stele.rules.redeclaration import merged
+from stele.rules.sql_fields import with_sql_types
 
 
 def parse_declaration(definitions: Sequence[str], *, closed: bool = False) -> Declaration | None:
@@ -74,7 +75,7 @@ def creation_warnings(
     """
     if change.declaration is None and not change.write_once:
         return []
-    given = change.declaration or Declaration()
+    given = with_sql_types(change.declaration or Declaration(), change.sql)
     wanted = rules_in(given if is_postgres else merged(given, found), write_once=change.write_once)
     return ignored_warnings(f"table {change.table!r}", wanted, rules_in(found, write_once=write_once))
 
