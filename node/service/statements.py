@@ -58,6 +58,7 @@ from stele.query.syntax.tokens import first_word, may_change
 from stele.query.syntax.tree import Delete, Insert, Update
 from stele.rules.errors import RuleBroken
 from stele.rules.references import erased_key_taken
+from stele.rules.table import TableEntry
 from stele.wire.ledgers import has_left
 from stele.wire.postgres import Description, LastNumbers, command_tag
 from storage.apply.moving import stopped_by
@@ -283,10 +284,10 @@ class Statements:
     ) -> Done:
         """Add the steps of a CREATE, ALTER or DROP to a transaction."""
 
-        def run(statement: str) -> Awaitable[Answer]:
+        def run(statement: str, former: TableEntry | None = None) -> Awaitable[Answer]:
             postgres = ask.postgres and replace(ask.postgres, parameter_types=())
             step = replace(ask, statement=statement, parameters=[], postgres=postgres)
-            return self._run(sender, transaction, step)
+            return self._run(sender, transaction, step, former)
 
         change = found.schema_change
         warnings = () if change is None else await self.schema.define(sender, transaction, change, run)
@@ -361,10 +362,18 @@ class Statements:
             if reads.sender.import_id() != state.row.id:
                 raise LedgerImporting(state.name)
 
-    async def _run(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Answer:
+    async def _run(
+        self,
+        sender: Sender,
+        transaction: Transaction,
+        ask: StatementRequest,
+        former: TableEntry | None = None,
+    ) -> Answer:
         async def read() -> Answer:
             reads = StatementReads(sender, self.views, transaction.view, transaction, self.schema.counters)
             with reads.tables(ask.statement) as tables:
+                if former is not None:
+                    return await self.evaluate(reads, _converting(tables, former), _in_one_page(ask))
                 return await self.evaluate(reads, tables, _in_one_page(ask), _all_tables(reads))
 
         found = await self.writer.read_in_turn(
@@ -609,6 +618,14 @@ def _record(transaction: Transaction, ask: StatementRequest, found: Answer) -> N
 
 def _all_tables(reads: StatementReads) -> AllTables:
     return partial(hold_tables, reads.view, reads.sender.principal, reads.transaction)
+
+
+def _converting(tables: Iterable[Table], former: TableEntry) -> list[Table]:
+    """The tables for an UPDATE that reads one of them with its `former` types."""
+    return [
+        replace(each, entry=former, converted=each.entry) if each.name == former.name else each
+        for each in tables
+    ]
 
 
 def _without_totals(table: Table) -> Table:

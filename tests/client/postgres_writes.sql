@@ -80,13 +80,13 @@ INSERT INTO e (x, w) VALUES (1, '2020-01-01')
 INSERT INTO e (x) VALUES (1)
 ALTER TABLE e ALTER x TYPE bigint, ALTER k TYPE varchar(9)
 ALTER TABLE e ALTER k TYPE varchar(12) USING "k"::varchar(12), ALTER x TYPE bigint USING x::int8
-!0A000 ALTER TABLE e ALTER k TYPE varchar(12) USING k::varchar(1)
-!0A000 ALTER TABLE e ALTER x TYPE bigint USING a::bigint
-!0A000 ALTER TABLE e ALTER x TYPE bigint USING x::bigint + 1
+ALTER TABLE e ALTER k TYPE varchar(12) USING k::varchar(1)
+ALTER TABLE e ALTER x TYPE bigint USING a::bigint
+ALTER TABLE e ALTER x TYPE bigint USING x::bigint + 1
 ALTER TABLE e ALTER k TYPE varchar(12) USING ("k"::varchar(12)), ALTER x TYPE bigint USING (CAST((x) AS int8))
 ALTER TABLE e ALTER k TYPE varchar(12) USING k, ALTER x TYPE bigint USING (x)::bigint
-!0A000 ALTER TABLE e ALTER x TYPE bigint USING (x::int2)::bigint
-!0A000 ALTER TABLE e ALTER x TYPE bigint USING (x + 1)
+ALTER TABLE e ALTER x TYPE bigint USING (x::int2)::bigint
+ALTER TABLE e ALTER x TYPE bigint USING (x + 1)
 SELECT * FROM e
 ALTER TABLE e DROP COLUMN k
 ALTER TABLE e ADD k text
@@ -106,7 +106,7 @@ INSERT INTO a (n) VALUES (1.00)
 CREATE TABLE filled (id int NOT NULL, big bigint, unset bigint)
 INSERT INTO filled VALUES (1, 7)
 !0A000 ALTER TABLE filled ADD PRIMARY KEY (id)
-!0A000 ALTER TABLE filled ALTER big TYPE int
+ALTER TABLE filled ALTER big TYPE int
 ALTER TABLE filled ALTER unset TYPE smallint
 SELECT * FROM filled
 DELETE FROM filled

@@ -318,7 +318,6 @@ async def test_a_default_keeps_the_instant_of_the_session_that_defined_it(sql):
     await run_in("America/New_York", f"ALTER TABLE noons ADD c timestamptz DEFAULT timestamp {noon}")
     found = await run_in("Asia/Tokyo", "INSERT INTO noons DEFAULT VALUES RETURNING a, b, c")
     assert found == [["2026-01-03 21:00:00+09", "2026-01-04 02:00:00+09", "2026-01-03 12:00:00+09"]]
-    assert await sqlstate(run_in("Asia/Tokyo", "ALTER TABLE noons ALTER d TYPE timestamptz")) == "0A000"
 
 
 @pytest.mark.parametrize(

@@ -17,6 +17,7 @@ from node.service.index_builds import IndexBuild
 from node.service.key_actions import KeyActions
 from node.service.labelled_errors import labelled
 from node.service.schema.committing import Committing
+from node.service.schema.converting import RunStatement, convert
 from node.service.schema.counters import Counters
 from node.service.schema.declaring import Declaring, with_fitting_defaults
 from node.service.schema.steps import Defining, check_name, send_alone
@@ -30,7 +31,7 @@ from node.service.writer import (
     same_index,
 )
 from stele.format.names import is_table_id, table_name
-from stele.query.postgres.schema_steps import Redeclare, Restart, Run, SchemaSteps, Step, Unused
+from stele.query.postgres.schema_steps import Convert, Redeclare, Restart, Run, SchemaSteps, Step, Unused
 from stele.query.syntax.declarations import alteration_warnings, altered
 from stele.query.syntax.schema import (
     AlterTable,
@@ -49,9 +50,6 @@ from storage.view import View
 
 OVERTAKEN = frozenset(("condition-failed", "table-exists", "table-unknown", "table-dropped", "index-unknown"))
 """Refusals of a checked definition that mean a concurrent change. A new attempt sees that change."""
-
-RunStatement = Callable[[str], Awaitable[object]]
-"""Runs a statement of PostgreSQL's dialect in the transaction."""
 
 
 @dataclass
@@ -111,10 +109,11 @@ class SchemaChanges:
                 raise send_alone("UNDROP TABLE")
             case Unused():
                 transaction.remember_keys(step.table)
-            case Run():
+            case Run() | Convert():
                 if run is None:
                     raise TypeError("only a statement of PostgreSQL's dialect can run others")
-                await run(step.statement)
+                with labelled(transaction.view, defining.is_postgres):
+                    await (run(step.statement) if isinstance(step, Run) else convert(defining, step, run))
             case Restart():
                 require(defining.sender.principal, "define", transaction.view.ledger, step.table)
                 await self.counters.restart(transaction, step.table, step.column, step.number)

@@ -22,7 +22,7 @@ from node.service.writer import Origin, Writer, creation, index_creation, refusa
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name, make_table_id
 from stele.query.errors import QueryError
-from stele.query.postgres.schema_steps import Redeclare
+from stele.query.postgres.schema_steps import REFUSALS, Redeclare
 from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
 from stele.rules.changes import check_step
@@ -201,7 +201,7 @@ class Defining:
         try:
             await self._declare(step)
         except Problem as problem:
-            found = step.refusal(problem.members.get("rule", ""), problem.members.get("field", ""))
+            found = REFUSALS.get(problem.members.get("rule", ""))
             if found is None:
                 raise
             sqlstate, reason = found
@@ -225,7 +225,7 @@ class Defining:
         self._check(info, entry, seq)
         self._derive_keys(before, entry)
         tested = replace(entry, declaration=step.tested or entry.declaration)
-        if _obeyed(tested) != _obeyed(before):
+        if _obeyed(tested) != _obeyed(before) and not (entry.sql or NO_SQL).is_converting:
             await self.declaring.validate(
                 self.sender, transaction, before, tested, added=step.added, request=self.checks
             )

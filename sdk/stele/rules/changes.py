@@ -188,13 +188,15 @@ def _check_write_once(old: TableEntry, new: TableEntry, seq: int) -> None:
 
 
 def check_initials_stay(old: TableEntry, new: TableEntry) -> None:
-    """Check that an initial value begins and ends with its column, and changes no index or protected row."""
+    """Check that an initial value begins with its column, and changes no index or protected row."""
     before, after = initial_values(old.sql), initial_values(new.sql)
     for name in sorted({*before, *after}):
         if old.sql and new.sql and old.sql.column(name).initial == new.sql.column(name).initial:
             continue
         what = f"the initial value of column {quoted(name)} in table {old.name!r}"
-        if all(field_named((each.declaration or Declaration()).fields, name) for each in (old, new)):
+        if name in after and all(
+            field_named((each.declaration or Declaration()).fields, name) for each in (old, new)
+        ):
             raise RuleBroken("rule-refused", f"{what} cannot change", "UPDATE the rows instead")
         if old.write_once_seq is not None or old.rule("put"):
             fact = f"{what} is part of its rows, which are write-once or need approvals"

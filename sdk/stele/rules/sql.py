@@ -77,6 +77,8 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
     """The dropped columns whose values documents may still have."""
     constraint_comments: tuple[tuple[str, str], ...] = ()
     """The comments of checks and foreign keys, with their names."""
+    is_converting: bool = False
+    """Whether rows may still have former types. A later step of the same transaction ends that."""
 
     @property
     def stored(self) -> Sql | None:

@@ -37,9 +37,11 @@ _to_float = re.compile(rf"cast\(({_EXACT})\) (real|double precision)").fullmatch
 _INTEGER_DIGITS = {"int2": 5, "int4": 10, "int8": 19}
 
 
-class _Analyzer(ExpressionAnalyzer):
+class RowAnalyzer(ExpressionAnalyzer):
+    """Analyzes an expression of a definition, which reads only one row."""
+
     def query(self, node: syntax.Query, scope: Scope, *, keeps_unknown: bool = False) -> Relation:
-        raise Invalid(NOT_SUPPORTED, "cannot use subquery in check constraint", node.at)
+        raise Invalid(NOT_SUPPORTED, f"cannot use subquery in {scope.clause}", node.at)
 
     def expression(self, node: syntax.Node, scope: Scope) -> Typed:
         return super().expression(_as_list(node), scope)
@@ -60,11 +62,16 @@ def _as_list(node: syntax.Node) -> syntax.Node:
     return syntax.Logic("NOT", (found,), at=node.at) if node.is_all else found
 
 
+def row_scope(table: str, fields: Mapping[str, Field], clause: str) -> Scope:
+    """The scope of a RowAnalyzer. `fields` are by label."""
+    columns = tuple([Column(name, Typed(exact(each.name), of_field(each))) for name, each in fields.items()])
+    return Scope(Namespace((Range(table, columns),), columns), clause=clause)
+
+
 def condition_of(node: syntax.Node, table: str, fields: Mapping[str, Field]) -> Condition:
     """Convert a CHECK expression to a declaration's condition. `fields` are by label. Raises Invalid."""
-    columns = tuple([Column(name, Typed(exact(each.name), of_field(each))) for name, each in fields.items()])
-    scope = Scope(Namespace((Range(table, columns),), columns), clause="check constraints")
-    return _term(_Analyzer("").condition(node, scope, "CHECK"), {each.name: each for each in fields.values()})
+    found = RowAnalyzer("").condition(node, row_scope(table, fields, "check constraints"), "CHECK")
+    return _term(found, {each.name: each for each in fields.values()})
 
 
 def _term(node: tree.Node, fields: Mapping[str, Field], compared: Sequence[tree.Node] = ()) -> Condition:

@@ -13,7 +13,7 @@ from stele.query.postgres.columns import type_of
 from stele.query.postgres.comments import comment
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.drops import drop_tables
-from stele.query.postgres.identity import MAXIMA, WIDENING, with_identity
+from stele.query.postgres.identity import MAXIMA, WIDENING, counting_in, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.key_names import ACTIONS, key_name
 from stele.query.postgres.long_names import with_names_cut
@@ -38,6 +38,7 @@ from stele.rules.differences import column_warnings, comparable, ignored
 from stele.rules.field_notes import Identity
 from stele.rules.labels import columns_by_label, free_name, table_labelled, with_names
 from stele.rules.sql import Action, Sql
+from stele.rules.sql_fields import split_sql_types
 from stele.rules.table import TableEntry
 
 _TABLE_CONSTRAINTS = ("CONSTRAINT", "CHECK", "PRIMARY", "UNIQUE", "FOREIGN")
@@ -179,8 +180,8 @@ class DefinitionParser(IdentityParser):
                 stored = {
                     label: each.name for label, each in columns_by_label(found.declaration, found.sql).items()
                 }
-                declared = with_names(comparable(draft.entry), stored)
-                self.ignored = CreateTable(found.name, {}, True, declared, bool(draft.write_once))
+                declared, sql = split_sql_types(with_names(comparable(draft.entry), stored), Sql())
+                self.ignored = CreateTable(found.name, {}, True, declared, bool(draft.write_once), sql.stored)
             return []
         for add in self._constraints:
             add()
@@ -275,11 +276,11 @@ class DefinitionParser(IdentityParser):
 
     def _alter_column(self, draft: TableDraft, name: Identifier) -> None:
         if self.take("TYPE") or self.take_all("SET", "DATA", "TYPE"):
-            draft.change_type(name, new := type_of(self.type_name()))
-            self._refuse("COLLATE")
-            # GORM and Django send the cast that the statement implies.
-            if (using := self.take("USING")) and not self._take_cast(name, new):
-                raise self.unsupported("USING other than a cast of the column to its new type", using.at)
+            new = type_of(self.type_name())
+            self._collation(field_of(new, name.at))
+            first = self.tokens[min(self.place + 1, len(self.tokens) - 1)].at
+            using = (self.expression(), self.text[first : self.token.at]) if self.take("USING") else None
+            draft.change_type(name, new, using)
             return
         if self.take("RESTART"):
             draft.identity(name)
@@ -297,38 +298,40 @@ class DefinitionParser(IdentityParser):
                 draft.change_column(name, with_identity(draft.column(name), None))
         elif self.take_all("NOT", "NULL"):
             draft.change_column(name, replace(draft.column(name), not_null=verb == "SET"))
+        elif verb == "SET" and self.take("DEFAULT"):  # As in PostgreSQL, it follows a change of the type.
+            self._constraints.append(partial(draft.change_default, name, self._default()))
         elif self.take("DEFAULT"):
-            draft.change_default(name, self._default() if verb == "SET" else "")
+            draft.change_default(name, "")
         else:
             raise self.unsupported("this change of a column")
 
-    def _take_cast(self, column: Identifier, type_: Type) -> bool:
-        """Take a column's name, in any brackets and casts to `type_`, up to the end of the action."""
-        closings = []
-        while self.next_is("(") or (self.next_is("CAST") and self.next_is("(", ahead=1)):
-            closings.append("AS" if self.take("CAST") else ")")
-            self.need("(")
-        if not self.next_is_name() or self.name().text != column.text:
+    def _collation(self, field: Field) -> bool:
+        """Parse COLLATE, if it follows."""
+        if not self.take("COLLATE"):
             return False
-        while cast := self.take("::", *closings[-1:]):
-            if cast.word != ")" and type_of(self.type_name()) != type_:
-                return False
-            if cast.word != "::" and closings.pop() == "AS":
-                self.need(")")
-        return not closings and (self.token.kind == "end" or self.next_is(",", ";"))
+        if self.label().text not in ("C", "POSIX", "default") or field.type != "STRING":
+            raise self.unsupported('a collation other than "C"')
+        return True
 
     def _alter_sequence(self) -> list[Step]:
-        name = self.table_name()
-        if self.next_is("AS", "MAXVALUE"):
-            raise self.error(NOT_SUPPORTED, f"ALTER SEQUENCE supports only RESTART; {WIDENING}")
-        if not self.take("RESTART"):
-            raise self.unsupported("ALTER SEQUENCE without RESTART")
+        is_optional, name = self.take_all("IF", "EXISTS"), self.table_name()
+        if not self.next_is("AS", "RESTART"):
+            raise self.error(NOT_SUPPORTED, f"ALTER SEQUENCE supports only AS and RESTART; {WIDENING}")
+        type_ = type_of(self.type_name()) if self.take("AS") else None
+        numbers = [self.restart()] if self.take("RESTART") else []
         for each in relations_named(self._tables, name.text):
             if each.kind == "sequence":
                 draft = TableDraft(each.table, self._tables)
-                draft.restart(Identifier(each.table.sql.column_label(each.name)), self.restart())
+                column = Identifier(each.table.sql.column_label(each.name))
+                if type_ is not None and (identity := (field := draft.column(column)).notes.identity):
+                    identity = counting_in(identity, type_.name, name.at)
+                    draft.change_column(column, with_identity(field, identity))
+                for number in numbers:
+                    draft.restart(column, number)
                 return draft.alteration()
-        raise missing(name)
+        if not is_optional:
+            raise missing(name)
+        return []
 
     def _drop_tables(self) -> list[Step]:
         is_optional = self.take_all("IF", "EXISTS")
@@ -379,9 +382,8 @@ class DefinitionParser(IdentityParser):
                 if identity is not None:
                     raise self.error("42601", f'column "{name.text}" is numbered twice', token.at)
                 identity = self.identity(field, draft.table.name, name.text)
-            elif self.take("COLLATE"):
-                if self.label().text not in ("C", "POSIX", "default") or field.type != "STRING":
-                    raise self.unsupported('a collation other than "C"')
+            elif self._collation(field):
+                continue
             elif (token := self.take("NOT", "NULL", "DEFAULT")) is not None:
                 word = self.need("NULL").word if token.word == "NOT" else token.word
                 if word in given:

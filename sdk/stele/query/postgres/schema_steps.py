@@ -10,19 +10,21 @@ from msgspec.structs import replace
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
 from stele.rules.conditions import terms_of
-from stele.rules.declaration import Check, Condition, Declaration, Field, field_named, quoted
+from stele.rules.declaration import Check, Condition, Declaration, Field, field_named
 from stele.rules.keys import RULE as KEY_RULE
 from stele.rules.sql import Sql
 
 ABSENT = "$absent"
 """The name of the rule that no existing document has a value for a new column."""
+VALUELESS = "$valueless"
+"""The name of the rule that columns have no values, so that they can take any type."""
 _KEPT = "$kept"
 """The name of a temporary CHECK constraint, which ensures that the columns being dropped hold no values.
 
 It is used in tables that are write-once or require approvals.
 """
 
-_REFUSALS = {
+REFUSALS = {
     ABSENT: (
         NOT_SUPPORTED,
         "documents have a field with the new column's name: choose another name, "
@@ -39,7 +41,7 @@ _REFUSALS = {
         "column, and DROP NOT NULL if new rows lack it",
     ),
 }
-"""SQLSTATEs and messages, by the rule that an existing document breaks."""
+"""SQLSTATEs and messages for changes that PostgreSQL would allow, by the rule that a document breaks."""
 
 
 def columns_of(condition: Condition) -> set[str]:
@@ -82,22 +84,18 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
         lacking = [each for each in dropped if not field_named(tested.fields, each.name)]
         return replace(self, tested=replace(tested, fields=(*tested.fields, *lacking), checks=checks))
 
-    def refusal(self, rule: str, field: str) -> tuple[str, str] | None:
-        """Explain a violated `rule` if PostgreSQL would allow this ALTER TABLE but Stele does not.
 
-        Returns (SQLSTATE, message), or None for any other violation.
-        """
-        types = [
-            (each.subtype, each.type)
-            for declaration in filter(None, (self.before, self.after))
-            for each in declaration.fields
-            if quoted(each.name) == field
-        ]
-        match rule, types:
-            case "type", [("int8", _), (_, "INT")]:
-                reason = "is stored as text, unlike smaller integers: add a column, and copy the values"
-                return NOT_SUPPORTED, f"the bigint column {field} {reason}"
-        return _REFUSALS.get(rule)
+class Convert(msgspec.Struct, frozen=True, tag=True):
+    """Change the types of columns.
+
+    If it `may_be_free`, and all documents obey `change.tested`, no row is written. Otherwise `statement`
+    converts the rows, and the `indexes` are created anew.
+    """
+
+    change: Redeclare
+    may_be_free: bool
+    statement: str
+    indexes: tuple[CreateIndex, ...]
 
 
 class Restart(msgspec.Struct, frozen=True, tag=True):
@@ -121,7 +119,7 @@ class Unused(msgspec.Struct, frozen=True, tag=True):
     table: str
 
 
-Step = CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart | Run | Unused
+Step = Convert | CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart | Run | Unused
 
 
 class Truncate(msgspec.Struct, frozen=True, tag=True):

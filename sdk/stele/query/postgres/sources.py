@@ -236,6 +236,9 @@ class SourceAnalyzer(ExpressionAnalyzer):
         alias = node.alias or syntax.Alias(node.name.text)
         entry = (self._former or {}).get(node.text) or TableEntry(node.text, "active")
         if node.kind not in ("HISTORY", "CHANGES"):
+            if entry.sql is not None and entry.sql.is_converting:
+                message = "a transaction was converting the table at that block: use its last block"
+                raise Invalid("55000", message, node.at)
             return self.table(structs.replace(entry, name=node.text), node.at, alias)
         source = self.source(exact(node.text, node.at), alias.name)
         if node.kind == "CHANGES":

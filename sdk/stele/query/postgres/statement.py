@@ -21,6 +21,7 @@ from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
 from stele.query.postgres import syntax, text_forms, zones
 from stele.query.postgres.compiler import TypedCompiler
+from stele.query.postgres.conversions import conversion
 from stele.query.postgres.counter_functions import check_changes
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.key_commands import key_command
@@ -128,7 +129,7 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
     if calls(text, CHANGING_COUNTERS):
         check_changes(query, [*nodes_of(query)])
     if not isinstance(query, syntax.Query):
-        node, columns = write(analyzer, query)
+        node, columns = conversion(analyzer, query) or write(analyzer, query)
         planner = _planner(analyzer, indexes)
         changes = ChangeCompiler(planner.sources, writable).compile(
             cast("tree.Insert | tree.Update | tree.Delete", node),

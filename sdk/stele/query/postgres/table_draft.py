@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from datetime import UTC
 from itertools import count, filterfalse
 from typing import Any
 
 from msgspec.structs import replace
 
-from stele.query.postgres import syntax, zones
+from stele.query.postgres import syntax
 from stele.query.postgres.added_columns import UNEVALUATED, before_rewrite, gives_value, is_volatile, rewrite
 from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
-from stele.query.postgres.identity import MAXIMA, sequence_name, with_identity
+from stele.query.postgres.identity import sequence_name, with_identity
 from stele.query.postgres.key_names import key_name
 from stele.query.postgres.long_names import generated_name
 from stele.query.postgres.relations import Tables, exists, relations_of, table_named
@@ -28,7 +27,8 @@ from stele.query.postgres.schema_steps import (
 )
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
-from stele.query.postgres.types import INTEGERS, Type, field_of, of_field
+from stele.query.postgres.type_changes import TypeChange, check_constraints, conversion_step, type_change
+from stele.query.postgres.types import Type, of_field
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, Table, path_of
 from stele.rules.declaration import Check, Declaration, Field, folded, quoted
 from stele.rules.documents import rules_of
@@ -41,9 +41,6 @@ from stele.rules.redeclaration import dropped_columns, pruned
 from stele.rules.references import AnyKey, References, keys_of, references_of
 from stele.rules.sql import NO_SQL, ForeignKey, constraint_names
 from stele.rules.table import TableEntry
-
-_SAME_VALUES = (INTEGERS, ("text", "varchar"), ("timestamp", "timestamptz"), ("bpchar",))
-"""A column can change among these types without a new revision of its rows."""
 
 
 class TableDraft:
@@ -66,6 +63,9 @@ class TableDraft:
         self._first: list[Step] = []
         """The changes of other tables that this table's changes need."""
         self._restarts: list[Restart] = []
+        self._types: dict[str, TypeChange] = {}
+        self._unfit_defaults: dict[str, Invalid] = {}
+        """The errors of defaults that new types cannot take, unless a later action replaces them."""
         self._unique: dict[str, str] = {}
         """Maps the name of each new unique constraint to its first column."""
 
@@ -131,6 +131,7 @@ class TableDraft:
         """Set or drop a column's default. A serial column loses its counter."""
         if self.is_identity(name):
             raise self._wrong_column("42601", name, "is an identity column")
+        self._unfit_defaults.pop(self.column(name).name, None)
         self.change_column(name, as_defined(with_identity(self.column(name), None).with_default(expression)))
 
     def _wrong_column(self, sqlstate: str, name: Identifier, fact: str) -> Invalid:
@@ -139,22 +140,17 @@ class TableDraft:
     def _put(self, new: Field) -> None:
         self.change(fields=tuple([new if each.name == new.name else each for each in self.declared.fields]))
 
-    def change_type(self, name: Identifier, new: Type) -> None:
-        old = of_field(self.column(name))
-        if {old.name, new.name} == {"timestamp", "timestamptz"} and zones.session() is not UTC:
-            raise unsupported(f"changing a column from {old} to {new} outside the time zone UTC", name.at)
-        is_exact = old.name in INTEGERS or (old.name == "numeric" and new.arguments)
-        if not (
-            old == new
-            or (is_exact and new.name == "numeric")
-            or any(old.name in each and new.name in each for each in _SAME_VALUES)
-        ):
-            raise unsupported(f"changing a column from {old} to {new}", name.at)
-        column, typed = self.column(name), field_of(new, name.at)
-        field = replace(typed, name=column.name, not_null=column.not_null, default=column.default)
-        if (identity := column.notes.identity) is not None:
-            field = with_identity(field, _retyped(identity, old, new, name.at))
-        self.change_column(name, field.with_note("type", typed.notes.type))
+    def change_type(self, name: Identifier, new: Type, using: tuple[syntax.Node, str] | None) -> None:
+        column = self.column(name)
+        if column.name in self._types:
+            raise unsupported("changing the type of a column twice", name.at)
+        self._types[column.name] = change = type_change(self.table, name, column, new, using)
+        try:
+            self._put(_checked(change.new, name.at))
+        except Invalid as error:
+            message = f'default for column "{name.text}" cannot be cast automatically to type {new}'
+            self._unfit_defaults[column.name] = Invalid(error.sqlstate, f"{message}: drop it first", name.at)
+            self._put(change.new.with_default(""))
 
     def is_identity(self, name: Identifier) -> bool:
         found = self.column(name).notes.identity
@@ -403,9 +399,29 @@ class TableDraft:
         ended = [*self._dropped, *[each.name for each in self._created]]
         self.declared = self._with_former_key(_noted(pruned(self.declared, ended), "unique", self._unique))
         steps: list[Step] = [DropIndex(self.table.name, each) for each in dict.fromkeys(self._dropped)]
+        steps += self._conversion()
         if (self.declared, self.sql, self.write_once) != (self._before, self.table.sql, None):
             steps += self._redeclarations()
         return [*self._first, *steps, *self._created, *self._restarts]
+
+    def _conversion(self) -> list[Step]:
+        """The step that changes types, if any. The draft then continues from its result."""
+        changes = {
+            each.name: self._types[each.name] for each in self.declared.fields if each.name in self._types
+        }
+        for name in self._unfit_defaults.keys() & changes.keys():
+            raise self._unfit_defaults[name]
+        if not changes:
+            return []
+        step = conversion_step(self.table, self.entry, changes, self._dropped)
+        sql = step.change.sql or NO_SQL
+        self.table = replace(
+            self.table, entry=replace(self.table.entry, declaration=step.change.after, sql=sql.stored)
+        )
+        for name in changes:
+            self.sql = self.sql.with_column(name, initial=sql.column(name).initial, not_null=False)
+        check_constraints(self.table.entry, [each.entry for each in self._tables.values()], changes.values())
+        return [step]
 
     def _redeclarations(self) -> list[Step]:
         """The steps that change the table's entry, and that give existing rows the values of new columns."""
@@ -481,17 +497,6 @@ def _noted(declared: Declaration, note: NoteName, added: Mapping[str, str]) -> D
         for each in declared.fields
     ]
     return replace(declared, fields=tuple(fields))
-
-
-def _retyped(identity: Identity, old: Type, new: Type, at: int) -> Identity:
-    """Adjust a sequence's maximum to its column's new type. For a serial column, it can only shrink."""
-    if (limit := MAXIMA.get(new.name)) is None:
-        raise unsupported("a serial or identity column that is not an integer", at)
-    follows = identity.kind != "serial" and identity.most == MAXIMA[old.name]
-    most = limit if follows or (identity.kind == "serial" and identity.most > limit) else identity.most
-    if not -limit - 1 <= identity.least <= identity.start <= most <= limit:
-        raise Invalid(INVALID_ARGUMENT, f"the numbers of the column do not fit type {new}", at)
-    return identity._replace(most=most)
 
 
 def _checked(field: Field, at: int) -> Field:

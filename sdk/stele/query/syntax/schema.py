@@ -82,6 +82,8 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     """Whether the table has never had a row. Only definitions are told."""
     is_blank: bool = False
     """Whether it is unused, and also has no advanced counter, retention, hold or approval rule."""
+    converted: TableEntry | None = None
+    """For the UPDATE that converts rows, the entry with the new types. `entry` has the old ones."""
 
     @classmethod
     def new(cls, name: str, declaration: Declaration | None = None) -> Table:
