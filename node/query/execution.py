@@ -152,9 +152,11 @@ def sources_of(
 
 
 def context_of(ask: StatementRequest) -> RunContext:
-    return RunContext(
+    context = RunContext(
         ask.transaction, None if ask.now is None else Timestamp.at(ask.now), ask.user, ask.ledger
     )
+    context.statement_us = ask.statement_us
+    return context
 
 
 def prepare(

@@ -59,6 +59,9 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     now: int | None = None
     """The statement's time, in microseconds since the epoch; None for the present."""
 
+    statement_us: int | None = None
+    """The statement's own time, if `now` is that of its transaction."""
+
     new_keys: tuple[str, ...] = ()
     """Keys for documents inserted without a key, assigned in the order of the documents' canonical JSON."""
 

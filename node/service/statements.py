@@ -264,8 +264,9 @@ class Statements:
     def _in_transaction(self, transaction: Transaction, ask: StatementRequest) -> StatementRequest:
         if ask.postgres is None:
             return ask
-        transaction.postgres_now_us = transaction.postgres_now_us or ask.now or self.writer.stamps.now_us()
-        return replace(ask, now=transaction.postgres_now_us)
+        now_us = self.writer.stamps.now_us()
+        transaction.postgres_now_us = transaction.postgres_now_us or ask.now or now_us
+        return replace(ask, now=transaction.postgres_now_us, statement_us=now_us)
 
     async def run_in(self, sender: Sender, transaction: Transaction, ask: StatementRequest) -> Done:
         """Run a statement in an open transaction.

@@ -280,6 +280,8 @@ async def test_a_cosigned_answer_covers_dialect_and_types(cluster, sql):
     of_user = "SELECT no FROM invoices WHERE EXISTS (SELECT 1 WHERE upper(current_user) > '')"
     for text in ("SELECT now()", "SELECT current_date", "DELETE FROM invoices", "SELECT version()", of_user):
         assert await sqlstate(sql.cosigned(Statement(text))) == "0A000"
+    for name in ("statement_timestamp", "clock_timestamp", "random", "gen_random_uuid"):
+        assert await sqlstate(sql.cosigned(Statement(f"SELECT 1 ORDER BY {name}()"))) == "0A000"
 
 
 async def test_a_cosigned_answer_is_large_only_on_request(sql):

@@ -149,6 +149,7 @@ class RunContext:
         "numbers",
         "rows",
         "skip_numbers",
+        "statement_us",
         "transaction",
         "user",
         "warnings",
@@ -160,6 +161,8 @@ class RunContext:
     ) -> None:
         self.transaction, self.user, self.ledger = transaction, user, ledger
         self._now, self._began_ns = now, time_ns()
+        self.statement_us: int | None = None
+        """The start of the statement, if `now` is the start of its transaction."""
         self.rows = 0
         self.warnings: list[str] = []
         self.whole_tables: set[str] = set()
@@ -179,6 +182,10 @@ class RunContext:
         if self._now is None:
             self._now = Timestamp.at(self._began_ns // 1_000)
         return self._now
+
+    @property
+    def statement_time(self) -> Timestamp:
+        return self.now if self.statement_us is None else Timestamp.at(self.statement_us)
 
     def warn(self, message: str) -> None:
         """Add a warning for the sender of the statement, once."""

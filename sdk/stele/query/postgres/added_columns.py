@@ -6,6 +6,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from stele.query.postgres import volatile
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.schema_steps import Run, columns_of
@@ -18,8 +19,6 @@ from stele.rules.sql import Sql
 UNEVALUATED = "null"
 """Stands for an initial value in a plan, which does not know the time of its run. No table accepts it."""
 
-_VOLATILE = ("gen_random_uuid", "random", "clock_timestamp")
-
 
 def gives_value(column: Field) -> bool:
     """Whether a column's default is other than null."""
@@ -31,7 +30,7 @@ def gives_value(column: Field) -> bool:
 
 def is_volatile(column: Field) -> bool:
     """Whether each row gets its own value."""
-    return column.notes.identity is not None or calls(column.plain_default, _VOLATILE)
+    return column.notes.identity is not None or calls(column.plain_default, volatile.FUNCTIONS)
 
 
 def before_rewrite(declared: Declaration, before: Declaration, columns: Iterable[Field]) -> Declaration:

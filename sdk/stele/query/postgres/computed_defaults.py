@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from stele.query.postgres import functions, syntax
+from stele.query.postgres import syntax
 from stele.query.postgres.expressions import ExpressionAnalyzer
 from stele.query.postgres.scopes import Relation, Scope
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Invalid, unsupported
@@ -22,8 +22,6 @@ class _Analyzer(ExpressionAnalyzer):
         match node:
             case syntax.ColumnName() | syntax.Parameter():
                 raise unsupported("a column or parameter in a DEFAULT", node.at)
-            case syntax.Call(name) if node == syntax.Call(name):
-                return functions.default_call(name)
             case syntax.Cast(operand, name) if operand == NOW_AS_TEXT and name.name != "text":
                 node = syntax.Cast(syntax.Call("now"), name, at=node.at)
         found = super().expression(node, scope)

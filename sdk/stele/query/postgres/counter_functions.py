@@ -5,7 +5,7 @@ An argument can be a parameter or a column, so a name is resolved when the funct
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -19,10 +19,9 @@ from stele.query.postgres.names import is_qualified_name, name_parts
 from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.relations import Tables, relations_named
 from stele.query.postgres.signatures import chosen, signature
-from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid
+from stele.query.postgres.sqlstates import Failed, Invalid
 from stele.query.postgres.tokens import CHANGING_COUNTERS
 from stele.query.postgres.types import Typed
-from stele.query.postgres.write_parser import Insert, Update
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tree import Call, Literal_
 from stele.query.values.model import Value
@@ -149,49 +148,3 @@ def call(tables: Tables, name: str, arguments: Sequence[Typed], at: int) -> Type
 
 def _unless_null(compute: partial[Value], context: RunContext, *values: Value) -> Value:
     return None if any(each is None for each in values) else compute(context, *values)
-
-
-def check_changes(statement: syntax.Query | Insert | Update, nodes: Sequence[object]) -> None:
-    """Refuse nextval and setval wherever they might not run exactly once for each row, or read the past.
-
-    `nodes` are all parts of the statement. Raises Invalid.
-    """
-    calls = [each for each in nodes if isinstance(each, syntax.Call) and each.name in CHANGING_COUNTERS]
-    if calls and any(isinstance(each, syntax.PastTable) for each in nodes):
-        raise Invalid("25006", f"cannot execute {calls[0].name}() in a query of the past", calls[0].at)
-    allowed = {id(each) for value in _values_of_rows(statement) for each in _operands(value)}
-    for each in calls:
-        if id(each) not in allowed:
-            advice = "call it in VALUES, in SET, or in the outermost select list without DISTINCT or ORDER BY"
-            raise Invalid(NOT_SUPPORTED, f"{each.name} is not supported in this place: {advice}", each.at)
-
-
-def _values_of_rows(node: object) -> Sequence[syntax.Node | None]:
-    match node:
-        case Insert(rows=syntax.Query() as query):
-            return _values_of_rows(query)
-        case Insert(rows=tuple() as rows) | syntax.Query(syntax.Values(rows), order=(), offset=None):
-            return [each for row in rows for each in row]
-        case Update(sources=()):
-            return [each for _, each in node.assignments]
-        case syntax.Query(
-            syntax.Select(targets, group=None, distinct=False, distinct_on=()), order=(), offset=None
-        ):
-            return [each.expression for each in targets]
-    return ()
-
-
-def _operands(node: syntax.Node | None) -> Iterator[syntax.Node | None]:
-    """An expression, and those of its parts that are evaluated at most once with it."""
-    yield node
-    match node:
-        case syntax.Cast(operand):
-            parts: Sequence[syntax.Node] = (operand,)
-        case syntax.Operator(_, operands) | syntax.Call(_, operands, over=None):
-            parts = operands
-        case syntax.Case(None, branches, otherwise):
-            parts = (*[each for _, each in branches], otherwise)
-        case _:
-            parts = ()
-    for each in parts:
-        yield from _operands(each)

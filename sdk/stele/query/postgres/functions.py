@@ -6,7 +6,6 @@ import hashlib
 import json
 import math
 import re
-import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC
@@ -31,6 +30,7 @@ from stele.query.postgres import (
     time_fields,
     time_patterns,
     times,
+    volatile,
     zones,
 )
 from stele.query.postgres.advice import SEQUENCES
@@ -72,7 +72,6 @@ from stele.query.postgres.types import (
     TIMESTAMP,
     TIMESTAMPTZ,
     UNKNOWN,
-    UUID,
     Type,
     Typed,
 )
@@ -93,6 +92,12 @@ _CLOCKS = {
     "localtimestamp": TIMESTAMP,
     "current_date": DATE,
 }
+_OF_CONTEXT = {
+    **volatile.FUNCTIONS,
+    **{name: (compute, TEXT) for name, compute in SESSION_FUNCTIONS.items()},
+    "statement_timestamp": (lambda context: context.statement_time, TIMESTAMPTZ),
+}
+"""Functions without arguments that read the run's context. No query with one of them can be cosigned."""
 
 
 def _sign(value: Value) -> int:
@@ -438,8 +443,9 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
         zone = UTC if _CLOCKS[name] == TIMESTAMPTZ else zones.session()
         convert = partial(times.to_day if _CLOCKS[name] == DATE else times.to_local, zone)
         return applied("now", convert, [now], _CLOCKS[name], at)
-    if name in SESSION_FUNCTIONS and not arguments:
-        return Typed(Call.of(Routine(name, SESSION_FUNCTIONS[name], "context"), (), at=at), TEXT)
+    if name in _OF_CONTEXT and not arguments:
+        compute, result = _OF_CONTEXT[name]
+        return Typed(Call.of(Routine(name, compute, "context"), (), at=at), result)
     if name in GENERIC and GENERIC[name][0] <= len(arguments) <= GENERIC[name][1]:
         return GENERIC[name][2](name, arguments, at)
     if name.startswith(("pg_advisory_", "pg_try_advisory_")):
@@ -452,13 +458,3 @@ def call(name: str, arguments: Sequence[Typed], at: int = 0) -> Typed:
     if name == "trunc" and [each.type for each in arguments] == [UNKNOWN]:  # It also takes MAC addresses.
         raise Invalid("42725", "function trunc(unknown) is not unique: add a cast", at)
     return resolved(name, FUNCTIONS.get(name, ()), arguments, at)
-
-
-def default_call(name: str) -> Typed:
-    """Resolve a function without arguments in a DEFAULT, including gen_random_uuid().
-
-    Random functions are allowed only here, because other expressions may not run exactly once per row.
-    """
-    if name == "gen_random_uuid":
-        return Typed(Call.of(Routine(name, lambda: str(uuid.uuid4())), ()), UUID)
-    return call(name, ())

@@ -10,7 +10,7 @@ from stele.query.bind.scope import Scope as EngineScope
 from stele.query.bind.scope import bound
 from stele.query.errors import QueryInvalid
 from stele.query.execute.sorting import ROWS_MAX
-from stele.query.postgres import casts, counter_functions, mirrors, syntax
+from stele.query.postgres import casts, counter_functions, mirrors, syntax, volatile
 from stele.query.postgres.expressions import shared, sort_by, with_base
 from stele.query.postgres.grouping import group_keys
 from stele.query.postgres.scopes import (
@@ -109,6 +109,9 @@ class QueryAnalyzer(SourceAnalyzer):
             columns = [each._replace(value=casts.settled(each.value)) for each in columns]
         values = [each.value.node for each in columns]
         _check_distinct(node, values, [each.node for each in sorted_by], distinct_on)
+        for key in (*sorted_by, *grouped_by):
+            if volatile.is_volatile(key.node) and key.node in values:
+                raise unsupported("sorting or grouping by a column that changes on each call", key.node.at)
         order = tuple(map(sort_by, sorted_by, query.order))
         uses = (*values, *distinct_on, having, order)
         has_aggregates, group = any(tree.own_parts(uses, tree.Aggregate)), None

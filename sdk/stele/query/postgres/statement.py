@@ -19,10 +19,9 @@ from stele.query.plan.explain import Steps
 from stele.query.plan.past import Past, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
-from stele.query.postgres import syntax, text_forms, zones
+from stele.query.postgres import syntax, text_forms, volatile, zones
 from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.conversions import conversion
-from stele.query.postgres.counter_functions import check_changes
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.key_commands import key_command
 from stele.query.postgres.long_names import with_names_cut
@@ -30,7 +29,7 @@ from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.relations import all_names
 from stele.query.postgres.scopes import Column, Scope, column_key
 from stele.query.postgres.sqlstates import Failed
-from stele.query.postgres.tokens import CHANGING_COUNTERS, calls
+from stele.query.postgres.tokens import calls
 from stele.query.postgres.types import UNKNOWN
 from stele.query.postgres.write_parser import Insert, Update, WriteParser
 from stele.query.postgres.writes import write
@@ -126,8 +125,8 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
         return _described(made, (), analyzer, _planner(analyzer, {}))
     is_explained = parser.next_is("EXPLAIN")
     query = _statement(parser)
-    if calls(text, CHANGING_COUNTERS):
-        check_changes(query, [*nodes_of(query)])
+    if calls(text, volatile.NAMES):
+        volatile.check_calls(query, [*nodes_of(query)])
     if not isinstance(query, syntax.Query):
         node, columns = conversion(analyzer, query) or write(analyzer, query)
         planner = _planner(analyzer, indexes)
