@@ -70,6 +70,7 @@ MIGRATIONS = (
         UPDATE players SET mail = 'new@x' WHERE id = 3;
         CREATE TABLE games (starts time PRIMARY KEY, lasts interval, host inet, fee decimal(65, 30));
         INSERT INTO games VALUES ('9:30', '90 minutes', '::0:1', 2.5);
+        CREATE UNIQUE INDEX one_mail ON players (lower(mail)) WHERE level = 5;
         COMMENT ON TABLE clubs IS 'the league';
         COMMENT ON COLUMN players.level IS 'from 1 to 9'""",
         {
@@ -90,10 +91,15 @@ MIGRATIONS = (
             "SELECT id > 500, title, land FROM clubs": "f blue nl, f green nl, t red nl",
             "SELECT id FROM players WHERE level = 5": "3, 4",
             "SELECT id FROM players WHERE level + 0 = 5": "3, 4",
+            "SELECT id FROM players WHERE lower(mail) = 'new@x'": "3",
             "SELECT id, team FROM scores": "7 None, 8 2, 9 3",
             "SELECT * FROM fans": "",
         },
-        {"INSERT INTO clubs VALUES (9, 'blue')": "23505", "INSERT INTO players VALUES (9, 1)": "23503"},
+        {
+            "INSERT INTO clubs VALUES (9, 'blue')": "23505",
+            "INSERT INTO players VALUES (9, 1)": "23503",
+            "UPDATE players SET mail = 'NEW@x' WHERE id = 4": "23505",
+        },
     ),
 )
 

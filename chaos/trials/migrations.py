@@ -28,6 +28,7 @@ _INSTALLATION = (
     "CREATE TABLE IF NOT EXISTS parents (id int PRIMARY KEY)",
     "CREATE TABLE IF NOT EXISTS children (id int, parent int REFERENCES parents ON DELETE CASCADE)",
     "CREATE INDEX IF NOT EXISTS by_parent ON children (parent)",
+    "CREATE INDEX IF NOT EXISTS of_some ON children (parent) WHERE id > 0",
     "INSERT INTO parents (id) SELECT * FROM generate_series(1, {parents}) ON CONFLICT DO NOTHING",
 )
 _MIGRATION = (

@@ -267,7 +267,7 @@ class _Indexes:
         return self._declared[index]
 
     def layout(self, index: str, fields: int) -> Layout:
-        return layout_of(self._indexes[index].fields[:fields], self._table.declaration)
+        return layout_of(self._indexes[index].fields[:fields], self._table.declaration, self._table.entry.sql)
 
     def fields(self, index: str) -> Sequence[IndexField]:
         found = enumerate(self.declared(index))

@@ -141,8 +141,7 @@ class Index:
 
 def surveyed(survey: Survey, layout: Layout, document: Document) -> list[Any]:
     """Return a document's typed values of the indexed fields, and record them in `survey`."""
-    if layout.initials:  # The survey examines the document, too.
-        document = document.with_initials(layout.initials)
+    document = layout.completed(document)  # The survey examines the document, too.
     values = layout.typed([document.value_at(path) for path in layout.paths])
     survey.note(document, layout.paths, values)
     return values

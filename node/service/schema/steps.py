@@ -203,6 +203,7 @@ class Defining:
         except Problem as problem:
             found = REFUSALS.get(problem.members.get("rule", ""))
             if found is None:
+                problem.detail += step.advice if problem.slug == "constraint-violation" else ""
                 raise
             sqlstate, reason = found
             detail = f"table {step.table!r} was not changed: {reason}"

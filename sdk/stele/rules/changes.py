@@ -10,11 +10,12 @@ from stele.format.errors import InvalidSignedWrite
 from stele.format.hold import Hold, check_recorded, release_key
 from stele.format.names import is_id_of, make_table_id
 from stele.format.signed_write import ApprovalRule, disagreeing
+from stele.rules.computed_fields import input_fields
 from stele.rules.declaration import Declaration, field_named, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
 from stele.rules.holds import is_concealed, is_replaced, open_hold, replaced_id
-from stele.rules.index_layout import layout_of
+from stele.rules.index_layout import IndexInvalid, layout_of
 from stele.rules.initial_values import check_initials, initial_values
 from stele.rules.provable import check_redeclared, provable_of
 from stele.rules.sql_fields import check_sql_types
@@ -271,7 +272,23 @@ def _check_indexes(old: TableEntry, new: TableEntry, seq: int) -> None:
     for index in left:
         if index.provable:
             check_redeclared(index, old.declaration, new.declaration)
+        if _computed(index, old) != _computed(index, new):
+            fact = f"this would change what index {index.name!r} computes from its columns"
+            raise RuleBroken("rule-refused", fact, "drop the index first")
+    for index in created:
+        _computed(index, new)
     _check_provable(new)
+
+
+def _computed(index: IndexDefinition, entry: TableEntry) -> list[object]:
+    """What decides the values of an index's computed fields. Raises RuleBroken if they are invalid."""
+    if entry.sql is None or not entry.sql.computed:
+        return []
+    try:
+        found = layout_of(index.fields, entry.declaration, entry.sql).computed
+    except IndexInvalid as error:
+        raise RuleBroken("rule-refused", str(error)) from error
+    return [(each, [field.type for field in input_fields(each, entry.declaration)]) for each in found]
 
 
 def _check_provable(entry: TableEntry) -> None:

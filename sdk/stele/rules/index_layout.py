@@ -15,6 +15,7 @@ import msgspec
 from msgspec import UNSET
 
 from stele.format.index_keys import Instant, encode, encode_all
+from stele.rules.computed_fields import computed_among, computing, inputs_of
 from stele.rules.declaration import ION, Declaration, Field, field_at, folded
 from stele.rules.initial_values import initials_among
 from stele.rules.sql import Sql
@@ -44,13 +45,24 @@ class IndexInvalid(ValueError):
 class Layout:
     """Converts the indexed fields of documents to the values in an index's keys."""
 
-    __slots__ = ("_decode_members", "_getters", "declared", "initials", "paths", "types")
+    __slots__ = (
+        "_computing",
+        "_decode_members",
+        "_getters",
+        "computed",
+        "declared",
+        "initials",
+        "paths",
+        "types",
+    )
 
     def __init__(
         self, paths: tuple[tuple[str, ...], ...], declaration: Declaration | None, sql: Sql | None
     ) -> None:
         self.paths = paths
-        self.initials = initials_among(sql, [path[0] for path in paths])
+        self.computed = computed_among(sql, [path[0] for path in paths])
+        self._computing = {each.name: computing(each, declaration) for each in self.computed}
+        self.initials = initials_among(sql, [*(path[0] for path in paths), *inputs_of(self.computed)])
         """The initial values of the indexed columns. They stay the same for the life of an index."""
         found = [] if declaration is None else [field_at(declaration, path) for path in paths]
         self.declared = {place: each for place, each in enumerate(found) if each and _types(each)}
@@ -58,7 +70,7 @@ class Layout:
         self.types = {place: _types(each) for place, each in self.declared.items()}
         """The decimal and time types in `declared`, by position. Equal `types` give equal index keys."""
         names = list(dict.fromkeys([ION, *(path[0] for path in paths)]))
-        self._decode_members = _decoder_of(names)
+        self._decode_members = None if self.computed else _decoder_of(names)
         self._getters = [attrgetter(_member(names.index(path[0]))) for path in paths]
 
     def columns(self, payloads: Sequence[bytes]) -> tuple[list[list[Any]], list[int]]:
@@ -87,10 +99,17 @@ class Layout:
         return columns, sorted(left)
 
     def values_in(self, document: Document) -> list[Any]:
-        """A document's stored or initial value of each indexed field; None if it is null or missing."""
+        """A document's value of each indexed field; None if it is null or missing."""
+        return [*map(self.completed(document).value_at, self.paths)]
+
+    def completed(self, document: Document) -> Document:
+        """A document with its initial values and computed fields."""
         if self.initials:
-            document = document.with_initials(self.initials)
-        return [document.value_at(path) for path in self.paths]
+            document = document.with_members(self.initials, {})
+        if self.computed:
+            computed = {name: compute(document.value_at) for name, compute in self._computing.items()}
+            document = document.with_members({}, computed)
+        return document
 
     def typed(self, values: list[Any]) -> list[Any]:
         """Convert stored decimals, dates and times among indexed values, to sort by value."""
@@ -136,9 +155,9 @@ class Document:
         self.has_other_case = False
         """Whether `value_at` has fallen back to a case-insensitive lookup."""
 
-    def with_initials(self, values: dict[str, Any]) -> Document:
+    def with_members(self, defaults: dict[str, Any], overrides: dict[str, Any]) -> Document:
         found = Document(b"{}")
-        found._members = values | self._members
+        found._members = defaults | self._members | overrides
         return found
 
     def value_at(self, path: tuple[str, ...]) -> Any:

@@ -7,6 +7,7 @@ by its stored name. `Sql` turns stored names into labels, and the functions here
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from functools import partial
 from itertools import count
 from typing import Protocol, TypeVar
 
@@ -59,13 +60,7 @@ def free_name(wanted: str, taken: Iterable[str]) -> str:
 
 def with_names(declared: Declaration, names: Mapping[str, str]) -> Declaration:
     """Copy a declaration, giving columns other names, also in its checks and keys."""
-
-    def path(steps: tuple[str, ...]) -> tuple[str, ...]:
-        return (names.get(steps[0], steps[0]), *steps[1:]) if steps else ()
-
-    def condition(term: Condition) -> Condition:
-        return replace(term, operands=tuple(map(condition, term.operands)), path=path(term.path))
-
+    path, condition = partial(_path, names), partial(_condition, names)
     return replace(
         declared,
         fields=tuple([replace(each, name=names.get(each.name, each.name)) for each in declared.fields]),
@@ -77,6 +72,15 @@ def with_names(declared: Declaration, names: Mapping[str, str]) -> Declaration:
     )
 
 
+def _path(names: Mapping[str, str], steps: tuple[str, ...]) -> tuple[str, ...]:
+    return (names.get(steps[0], steps[0]), *steps[1:]) if steps else ()
+
+
+def _condition(names: Mapping[str, str], term: Condition) -> Condition:
+    operands = tuple([_condition(names, each) for each in term.operands])
+    return replace(term, operands=operands, path=_path(names, term.path))
+
+
 def sql_with_names(sql: Sql, names: Mapping[str, str]) -> Sql:
     """Copy a table's properties, giving columns other names."""
     columns = [replace(each, name=names.get(each.name, each.name)) for each in sql.columns]
@@ -84,6 +88,9 @@ def sql_with_names(sql: Sql, names: Mapping[str, str]) -> Sql:
         replace(key, columns=tuple([names.get(each, each) for each in key.columns]))
         for key in sql.foreign_keys
     ]
+    for index in sql.indexes:
+        computed = [replace(each, operand=_condition(names, each.operand)) for each in index.computed]
+        sql = sql.with_index(index.name, computed=tuple(computed)) if computed else sql
     return replace(sql, columns=tuple(columns), foreign_keys=tuple(keys))
 
 

@@ -11,7 +11,7 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from stele.rules.declaration import Declaration, quoted
+from stele.rules.declaration import Condition, Declaration, quoted
 
 Action = Literal["no action", "restrict", "cascade", "set null", "set default"]
 
@@ -32,6 +32,14 @@ class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """A type that the field cannot name (stele.rules.column_types). For an array, that of the elements."""
 
 
+class Computed(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """A field of an index that is derived from columns (stele.rules.computed_fields)."""
+
+    name: str
+    function: Literal["lower", "upper", "where"]
+    operand: Condition
+
+
 class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """The properties of an index, or of the primary key."""
 
@@ -42,6 +50,7 @@ class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     options: tuple[str, ...] = ()
     """For each column, its operator class and direction, as in `text_pattern_ops DESC`. Only the catalogue
     shows them, because an index serves both directions, and texts have one order."""
+    computed: tuple[Computed, ...] = ()
 
 
 class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -91,6 +100,11 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
         return of_indexes or any(
             [self.comment, self.constraint_comments, *[each.comment for each in self.columns]]
         )
+
+    @property
+    def computed(self) -> dict[str, Computed]:
+        """The computed fields of all indexes, by name."""
+        return {each.name: each for index in self.indexes for each in index.computed}
 
     def column(self, name: str) -> SqlColumn:
         return next((each for each in self.columns if each.name == name), None) or SqlColumn(name)

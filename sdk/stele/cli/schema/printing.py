@@ -7,7 +7,7 @@ from itertools import groupby
 
 from msgspec.structs import replace
 
-from stele.client import BlockingLedger, Forbidden, TableInfo, Whoami
+from stele.client import BlockingLedger, Forbidden, IndexInfo, TableInfo, Whoami
 from stele.client.schema.effects import index_text
 from stele.query.postgres.identity import MAXIMA
 from stele.query.postgres.key_names import key_name, options_text, properties_of, unique_names
@@ -15,10 +15,12 @@ from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.types import of_field
 from stele.query.syntax.declarations import definitions_of, reference_text
 from stele.query.syntax.schema import path_of, quoted
+from stele.rules.conditions import condition_text
 from stele.rules.declaration import Declaration, Field, Reference, field_text, identities_of
 from stele.rules.field_notes import Identity
 from stele.rules.initial_values import with_not_nulls
 from stele.rules.references import AnyKey, keys_of
+from stele.rules.sql import Sql
 
 _Text = tuple[bool, str]
 """Whether a text is in PostgreSQL's dialect, and the text."""
@@ -163,5 +165,20 @@ def _indexes(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
         if index.unique and not index.provable and index.name in unique_names(declared):
             columns = _listed(path_of(each)[0] for each in index.fields)
             yield _alter(table, True, f"ADD CONSTRAINT {quote_ident(index.name)} UNIQUE ({columns})")
+        elif table.sql is not None and table.sql.index(index.name).computed:
+            yield True, _computed_index(table, table.sql, index)
         else:
             yield False, index_text(table.name, index)
+
+
+def _computed_index(table: TableInfo, sql: Sql, index: IndexInfo) -> str:
+    parts, where, fields = [], "", (table.declaration or Declaration()).fields
+    for name in (path_of(each)[0] for each in index.fields):
+        computed = sql.computed.get(name)
+        text = condition_text(computed.operand, fields, quote_ident) if computed else quote_ident(name)
+        if computed and computed.function == "where":
+            where = f" WHERE {text}"
+        else:
+            parts.append(f"{computed.function}({text})" if computed else text)
+    start = f"CREATE {'UNIQUE ' * index.unique}INDEX {quote_ident(index.name)}"
+    return f"{start} ON {quote_ident(table.name)} ({', '.join(parts)}){where}"

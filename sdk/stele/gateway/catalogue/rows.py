@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections import defaultdict
 from collections.abc import Sequence
+from itertools import compress
+from operator import not_
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -29,7 +31,7 @@ from stele.rules.field_notes import Identity
 from stele.rules.index_layout import parse_field
 from stele.rules.initial_values import with_not_nulls
 from stele.rules.references import keys_of
-from stele.rules.sql import NO_SQL, Sql
+from stele.rules.sql import NO_SQL, Computed, Sql
 from stele.wire.ledgers import TableInfo
 
 SCHEMAS = {"pg_catalog": 11, "public": 2200, "information_schema": 13212}
@@ -297,9 +299,18 @@ class Rows:
         declaration = table.info.declaration
         if declaration is None or not declaration.fields:
             paths = paths if oid == table.key_oid else [("data", *each) for each in paths]
+        computed, where = table.sql.computed, ["", ""]
+        if (last := computed.get(paths[-1][0])) and last.function == "where":
+            paths, where = paths[:-1], self._condition_texts(table, last.operand)
         numbers = table.numbers([each[0] if len(each) == 1 else "" for each in paths])
         parts = [_path_text(each) for each in paths]
+        enclosed = [part if each else f"({part})" for part, each in zip(parts, numbers, strict=True)]
+        expressions = [*parts]
         columns = [table.columns[each - 1] if each else _Column("expr", JSONB) for each in numbers]
+        for place, path in enumerate(paths):
+            if call := computed.get(path[0]):
+                enclosed[place], parts[place] = _call_texts(table, call)
+                expressions[place], columns[place] = enclosed[place], _Column(call.function, TEXT)
         self._add_class(
             "public",
             name,
@@ -316,16 +327,17 @@ class Rows:
             indisready=True, indislive=True, indkey=numbers, indclass=[0] * len(paths),
             indcollation=[_collation(each.type.name) for each in columns],
             indoption=[*map(_option_bits, options)],
-            indexprs=", ".join(part for part, each in zip(parts, numbers, strict=True) if not each) or None,
+            indexprs=", ".join(compress(expressions, map(not_, numbers))) or None, indpred=where[0] or None,
         )  # fmt: skip
         self._describe("pg_class", oid, table.sql.index(name).comment)
         start = f"CREATE {'UNIQUE ' * unique}INDEX {quote_ident(name)} ON"
-        enclosed = [part if each else f"({part})" for part, each in zip(parts, numbers, strict=True)]
-        definition = (
-            f"{start} public.{quote_ident(table.info.name)} USING btree ({_joined(enclosed, options)})"
-        )
+        end, pretty_end = [
+            f"USING btree ({_joined(listed, options)}){condition and ' WHERE '}{condition}"
+            for listed, condition in zip((enclosed, parts), where, strict=True)
+        ]
+        definition = f"{start} public.{quote_ident(table.info.name)} {end}"
         self.texts["index", oid, 0] = definition
-        self.texts["index", oid, -1] = f"{start} {self._shown(table)} USING btree ({_joined(parts, options)})"
+        self.texts["index", oid, -1] = f"{start} {self._shown(table)} {pretty_end}"
         self.texts |= {("index", oid, number): part for number, part in enumerate(parts, 1)}
         self._add(
             "pg_indexes", schemaname="public", tablename=table.info.name, indexname=name, indexdef=definition
@@ -411,6 +423,14 @@ def _identity_columns(column: _Column) -> Row:
 
 def _listed(names: Sequence[str]) -> str:
     return ", ".join(map(quote_ident, names))
+
+
+def _call_texts(table: _Table, call: Computed) -> tuple[str, str]:
+    """A function of a column, with all parentheses and with the fewest."""
+    name = quote_ident(call.operand.path[0])
+    is_text = table.columns[table.numbers(call.operand.path)[0] - 1].type == TEXT
+    full, pretty = (name, name) if is_text else (f"({name})::text", f"{name}::text")
+    return f"{call.function}({full})", f"{call.function}({pretty})"
 
 
 def _joined(parts: Sequence[str], options: Sequence[str]) -> str:

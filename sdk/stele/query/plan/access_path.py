@@ -11,7 +11,7 @@ from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Row, Unbound
 from stele.query.plan.terms import KEY, Steps, Term, Terms
-from stele.query.syntax.schema import Index, path_of, quoted
+from stele.query.syntax.schema import COMPUTED, Index, path_of, quoted
 from stele.query.syntax.tree import Sort
 from stele.query.values import ranges
 from stele.query.values.indexed import IndexField
@@ -153,6 +153,7 @@ def wanted_index(
 
 
 def _fields_wanted(terms: Sequence[Term], order: Order | None, access: Access) -> tuple[str, ...]:
+    terms = [each for each in terms if COMPUTED not in each.path]
     equal = list(dict.fromkeys(term.path for term in terms if term.values is not None))
     others = [term.path for term in terms if term.path not in equal][:1]
     if not others and order is not None and order.may_stop and (equal or not access.is_ordered):

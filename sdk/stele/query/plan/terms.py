@@ -16,7 +16,9 @@ from stele.query.errors import EvaluationFailed
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.run import UNBOUND, Evaluate, Row
 from stele.query.execute.type_checks import may_misorder
+from stele.query.syntax.schema import COMPUTED, computed_path
 from stele.query.syntax.tree import (
+    Call,
     Field,
     In,
     Index,
@@ -241,8 +243,15 @@ class Terms:
             case Name() | Path():
                 yield from self._comparison("=", node, Literal_(True), scope)
 
+    def _in_one_case(self, node: Node, scope: Scope) -> FieldPath | None:
+        """The computed field for PostgreSQL's lower() or upper() of a column."""
+        if isinstance(node, Call) and node.function in ("lower(text) text", "upper(text) text"):
+            found = self.field(node.arguments[0], scope)
+            return found and FieldPath(computed_path(node.function.partition("(")[0], found.names))
+        return None
+
     def _comparison(self, operator: str, left: Node, right: Node, scope: Scope) -> Iterator[Term]:
-        field = self.field(left, scope)
+        field = self.field(left, scope) or (self._in_one_case(left, scope) if operator == "=" else None)
         operand = None if field is None else self.operand(right, scope)
         if field is None or operand is None:
             return
@@ -366,6 +375,8 @@ class Terms:
                 yield _any_of([one, *(each for each in same if each is not None)])
 
     def _name(self, field: FieldPath) -> str:
+        if COMPUTED in field.names:
+            return "{1}({2})".format(*field.names)
         return ".".join(field.names) or (self._key.name if self._key else "metadata.id")
 
     def operand(

@@ -44,7 +44,16 @@ class RowAnalyzer(ExpressionAnalyzer):
         raise Invalid(NOT_SUPPORTED, f"cannot use subquery in {scope.clause}", node.at)
 
     def expression(self, node: syntax.Node, scope: Scope) -> Typed:
-        return super().expression(_as_list(node), scope)
+        return super().expression(_as_null_test(_as_list(node)), scope)
+
+
+def _as_null_test(node: syntax.Node) -> syntax.Node:
+    """Spell IS TRUE and IS FALSE with the operators that a condition has."""
+    if not isinstance(node, syntax.Is) or node.what not in ("TRUE", "FALSE"):
+        return node
+    test = node.operand if node.what == "TRUE" else syntax.Logic("NOT", (node.operand,), at=node.at)
+    found = syntax.Logic("AND", (syntax.Is(node.operand, "NULL", True, at=node.at), test), at=node.at)
+    return syntax.Logic("NOT", (found,), at=node.at) if node.is_negated else found
 
 
 def _as_list(node: syntax.Node) -> syntax.Node:

@@ -25,12 +25,15 @@ from stele.query.values.documents import read
 from stele.query.values.model import MISSING, Value
 from stele.query.values.order import order_key
 from stele.query.values.ranges import Range
-from stele.rules.declaration import Declaration, Reference, field_named
+from stele.rules.computed_fields import computed_among, inputs_of
+from stele.rules.declaration import Declaration, Field, Reference, field_named, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated
+from stele.rules.index_layout import Document, layout_of
 from stele.rules.initial_values import with_not_nulls
 from stele.rules.keys import check_key, document_key
 from stele.rules.references import References, Target, keys_of
+from stele.rules.sql import Computed
 
 NOT_NULL_VIOLATION = "23502"
 FOREIGN_KEY_VIOLATION = "23503"
@@ -40,19 +43,48 @@ CHECK_VIOLATION = "23514"
 
 
 class Unique(NamedTuple):
-    """A uniqueness constraint, enforced by a unique index or, if `is_key`, by the document key."""
+    """A uniqueness constraint, enforced by a unique index or, if `is_key`, by the document key.
+
+    `columns` include the names of computed fields. `owner` is their table, if there are any.
+    """
 
     name: str
     columns: tuple[str, ...]
     is_key: bool = False
+    owner: Table | None = None
+
+    @property
+    def computed(self) -> list[Computed]:
+        return computed_among(self.owner.sql, self.columns) if self.owner else []
+
+    def values_in(self, document: Mapping[str, Value]) -> list[Value]:
+        if self.owner is not None:
+            layout = layout_of(tuple(map(quoted, self.columns)), self.owner.declaration, self.owner.sql)
+            inputs = {each: document.get(each) for each in inputs_of(layout.computed)}
+            found = layout.completed(Document(document_of(inputs, self.owner.typed_declaration)))
+            document = {**document, **{each.name: found.value_at((each.name,)) for each in layout.computed}}
+        return [*map(document.get, self.columns)]
+
+    @property
+    def elements(self) -> list[tuple[str, str | None]]:
+        """The column and function of each field, without the condition of a partial index."""
+        computed = {each.name: each for each in self.computed}
+        return [
+            (computed[each].operand.path[0], computed[each].function) if each in computed else (each, None)
+            for each in self.columns
+            if each not in computed or computed[each].function != "where"
+        ]
 
     def violated(self, table: Table, document: Mapping[str, Value]) -> Violation:
         fields = {each.name: each for each in (table.declaration or Declaration()).fields}
         duplicate = ""
         if table.may_read and fields:
-            names = ", ".join([quote_ident(table.sql.column_label(each)) for each in self.columns])
-            texts = [text_forms.writer(of_field(fields[each]))(document.get(each)) for each in self.columns]
-            duplicate = f"Key ({names})=({', '.join(map(str, texts))}) already exists."
+            names, texts = [], []
+            for (column, function), value in zip(self.elements, self.values_in(document), strict=False):
+                name, type_ = quote_ident(table.sql.column_label(column)), of_field(fields[column])
+                names.append(f"{function}({name}{'::text' * (type_.name != 'text')})" if function else name)
+                texts.append(text_forms.writer(type_)(value))
+            duplicate = f"Key ({', '.join(names)})=({', '.join(map(str, texts))}) already exists."
         label = table.sql.index_label(self.name)
         message = f'duplicate key value violates unique constraint "{label}"'
         return Violation(UNIQUE_VIOLATION, message, table.label, label, duplicate=duplicate)
@@ -72,21 +104,25 @@ def uniques_of(table: Table) -> list[Unique]:
     key = ("key",) if declaration is None or not declaration.fields else declaration.primary_key
     found = [Unique(key_name(table.name, declaration), key, is_key=True)] if key else []
     for index in table.indexes:
-        if index.unique and (columns := columns_in(index.fields, declaration)):
-            found.append(Unique(index.name, columns))
+        if index.unique and (columns := columns_in(index.fields, declaration, table.sql.computed)):
+            found.append(
+                Unique(index.name, columns, owner=table if computed_among(table.sql, columns) else None)
+            )
     return found
 
 
-def columns_in(paths: Iterable[str], declaration: Declaration | None) -> tuple[str, ...]:
-    """The column names for an index's paths; empty unless every path is a declared column."""
-    fields = () if declaration is None else declaration.fields
+def columns_in(
+    paths: Iterable[str], declaration: Declaration | None, computed: Iterable[str] = ()
+) -> tuple[str, ...]:
+    """The column names for an index's paths; empty unless every path is a declared or computed field."""
+    fields = [*(declaration or Declaration()).fields, *[Field("STRING", each) for each in computed]]
     found = [field_named(fields, steps[0]) if len(steps) == 1 else None for steps in map(path_of, paths)]
     return () if None in found else tuple([each.name for each in found if each])
 
 
 def mark_of(unique: Unique, document: Mapping[str, Value]) -> object:
     """A document's hashable key in a unique index; None if it has a null, which never conflicts."""
-    values = [*map(document.get, unique.columns)]
+    values = unique.values_in(document)
     return None if None in values else (unique.name, *map(order_key, values))
 
 
@@ -148,7 +184,7 @@ class Constraints:
         marked = {mark: each.typed for each in rows if (mark := mark_of(unique, each.typed)) is not None}
         if not marked or not self.table.may_read:
             return {}
-        wanted = [Range(tuple([typed[each] for each in unique.columns])) for typed in marked.values()]
+        wanted = [Range(tuple(unique.values_in(typed))) for typed in marked.values()]
         found = documents.within(unique.name, wanted, descending=False)
         return {mark: each for each in found if (mark := mark_of(unique, each[1])) in marked}
 
@@ -194,7 +230,11 @@ class Constraints:
         def is_set(names: Iterable[str]) -> bool:
             return columns is None or any(each in columns for each in names)
 
-        uniques = [each for each in self.uniques if not each.is_key and is_set(each.columns)]
+        uniques = [
+            each
+            for each in self.uniques
+            if not each.is_key and is_set([*each.columns, *inputs_of(each.computed)])
+        ]
         marks: set[object] = set()
         written: set[tuple[str, str | None]] = set()
         targets: dict[Target, None] = {}
@@ -212,7 +252,9 @@ class Constraints:
                 self._check_moved(key, valid, row)
             for unique in uniques:
                 holder = holders.get(mark := mark_of(unique, valid.typed))
-                if (holder is not None and holder[0] != change.key) or (mark is not None and mark in marks):
+                # An earlier row of the statement may have given up its values.
+                is_held = holder and holder[0] != change.key and (change.table, holder[0]) not in written
+                if is_held or (mark is not None and mark in marks):
                     raise unique.violated(self.table, valid.typed)
                 marks.add(mark)
             written.add((change.table, key))

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -15,6 +15,7 @@ from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.drops import drop_tables
 from stele.query.postgres.identity import MAXIMA, WIDENING, counting_in, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
+from stele.query.postgres.index_elements import Element, element
 from stele.query.postgres.key_names import ACTIONS, key_name
 from stele.query.postgres.long_names import with_names_cut
 from stele.query.postgres.relations import (
@@ -28,7 +29,7 @@ from stele.query.postgres.relations import (
 from stele.query.postgres.renames import label_notices, rename_column, rename_constraint, rename_relation
 from stele.query.postgres.schema_steps import SchemaSteps, Step
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, Unparsable
-from stele.query.postgres.syntax import Identifier
+from stele.query.postgres.syntax import Identifier, Node
 from stele.query.postgres.table_draft import TableDraft
 from stele.query.postgres.types import Type, field_of
 from stele.query.syntax.definitions import ACTIONS_MAX
@@ -269,6 +270,8 @@ class DefinitionParser(IdentityParser):
             self._alter_column(draft, self.name())
         elif self.next_is("(", ahead=1) and self.take("SET"):
             self._options(draft)
+        elif self.take_all("VALIDATE", "CONSTRAINT"):
+            self._constraints.append(partial(draft.check_constraint_exists, self.name()))
         elif self.next_is("RENAME"):  # It cannot be combined with other changes.
             raise self.wrong()
         else:
@@ -419,7 +422,9 @@ class DefinitionParser(IdentityParser):
             self._constraints.insert(0, partial(draft.add_primary_key, name, columns()))
         elif self.take("UNIQUE"):
             self.take_all("NULLS", "DISTINCT")
-            self._constraints.append(partial(draft.add_index, name, columns(), True, is_constraint=True))
+            self._constraints.append(
+                partial(draft.add_index, name, [*map(Element, columns())], True, is_constraint=True)
+            )
         elif self.take_all("CHECK", "("):
             self._constraints.append(partial(draft.add_check, name, self.expression(), self.warnings.append))
             self.need(")")
@@ -435,8 +440,8 @@ class DefinitionParser(IdentityParser):
         self.take_all("NOT", "DEFERRABLE")
         self.take_all("INITIALLY", "IMMEDIATE")
         self._refuse("DEFERRABLE", "INITIALLY", "INCLUDE", "MATCH")
-        if self.next_is("NOT") and self.next_is("VALID", ahead=1):
-            raise self.unsupported("NOT VALID")
+        if column is None and self.take_all("NOT", "VALID"):
+            draft.advice = "; NOT VALID checks the existing rows too, so correct them first"
         return True
 
     def _referential_actions(self) -> dict[str, Action]:
@@ -477,16 +482,23 @@ class DefinitionParser(IdentityParser):
         draft = self._draft(self.table_name())
         if self.take("USING") and not self.take("BTREE"):
             raise self.unsupported("an index method other than btree")
-        columns, options = zip(*self.enclosed(lambda: self._indexed(draft)), strict=True)
-        self._refuse("INCLUDE", "NULLS", "WITH", "TABLESPACE", "WHERE")
+        elements = self.enclosed(lambda: self._indexed(draft))
+        self.take_all("NULLS", "DISTINCT")
+        self._refuse("INCLUDE", "NULLS", "WITH", "TABLESPACE")
+        where = self.expression() if self.take("WHERE") else None
         if name is not None and is_optional and name.text in relations_of(self._tables):
-            self._ignore_index(draft, name.text, [each.text for each in columns], is_unique)
+            self._ignore_index(draft, name.text, elements, where, is_unique)
             return []
-        draft.add_index(name, columns, is_unique, options=options)
+        draft.add_index(name, elements, is_unique, where=where)
         return draft.alteration()
 
-    def _ignore_index(self, draft: TableDraft, name: str, columns: list[str], is_unique: bool) -> None:
-        table = draft.table
+    def _ignore_index(
+        self, draft: TableDraft, name: str, elements: Sequence[Element], where: Node | None, is_unique: bool
+    ) -> None:
+        table, columns = draft.table, [each.column.text for each in elements]
+        if where or any(each.function for each in elements):
+            self.warnings.append(ignored(f"relation {name!r}", "its definition was not compared"))
+            return
         found: dict[str, tuple[list[tuple[str, ...]], bool]] = {
             key_name(table.name, draft.declared): ([(each,) for each in draft.declared.primary_key], True)
         }
@@ -497,11 +509,12 @@ class DefinitionParser(IdentityParser):
             wanted = f"{'unique' if is_unique else 'plain'} index on {table.label} ({', '.join(columns)})"
             self.warnings.append(ignored(f"relation {name!r}", f"it is not a {wanted}"))
 
-    def _indexed(self, draft: TableDraft) -> tuple[Identifier, str]:
-        """Parse a column of an index, and its options as in `SqlIndex`."""
-        if self.next_is("(") or self.next_is("(", ahead=1):
-            raise self.unsupported("an index on an expression")
-        name = self.name()
+    def _indexed(self, draft: TableDraft) -> Element:
+        name, function, _ = element(self)
+        if function and draft.column_type(name) not in _TEXTS:
+            raise self.unsupported(
+                f"an index on {function}() of a column that is not text or varchar", name.at
+            )
         # With the C collation, these operator classes have the order of the usual ones.
         operators = self.take("TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS")
         if operators and draft.column_type(name) not in _TEXTS:
@@ -512,7 +525,7 @@ class DefinitionParser(IdentityParser):
         usual = "FIRST" if "DESC" in options else "LAST"
         if self.take("NULLS") and (nulls := self.need("FIRST", "LAST").word) != usual:
             options.append(f"NULLS {nulls}")
-        return name, " ".join(options)
+        return Element(name, function, " ".join(options))
 
     def _drop_indexes(self) -> list[Step]:
         self.take("CONCURRENTLY")

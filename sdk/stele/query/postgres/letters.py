@@ -1,4 +1,4 @@
-"""Letters and their cases as in the locale C.UTF-8, which maps each character to one character."""
+"""Letters and spaces as in the locale C.UTF-8."""
 
 from __future__ import annotations
 
@@ -7,24 +7,12 @@ from functools import lru_cache
 from itertools import groupby
 
 from stele.query.postgres.sqlstates import unsupported_value
+from stele.rules.letter_case import CHARACTERS_CACHED, lower, upper
 
-_CHARACTERS_CACHED = 4_096
+__all__ = ["initcap", "is_alphanumeric", "is_space", "lower", "only_ascii", "upper"]
+
 _LETTER_MARKS = ("VOWEL", "LETTER", "CHARACTER", "BINDU", "ANUSVARA", "VISARGA", "YPOGEGRAMMENI")
 """Words in the names of the marks that count as letters. Python lacks Unicode's property Alphabetic."""
-
-
-def upper(text: str) -> str:
-    return text.upper() if text.isascii() else "".join(map(_upper, text))
-
-
-@lru_cache(_CHARACTERS_CACHED)
-def _upper(character: str) -> str:
-    return next(each for each in (character.upper(), character.title(), character) if len(each) == 1)
-
-
-def lower(text: str) -> str:
-    # Python gives the first letter two characters, and the second a final form.
-    return text.replace("İ", "i").replace("Σ", "σ").lower()
 
 
 def initcap(text: str) -> str:
@@ -32,7 +20,7 @@ def initcap(text: str) -> str:
     return "".join(upper(each[0]) + lower(each[1:]) for each in runs)
 
 
-@lru_cache(_CHARACTERS_CACHED)
+@lru_cache(CHARACTERS_CACHED)
 def is_alphanumeric(character: str) -> bool:
     category = unicodedata.category(character)
     if category[0] == "M":

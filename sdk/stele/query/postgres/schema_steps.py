@@ -73,6 +73,8 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     """The new columns, for which no document may have a value yet."""
     defaults: tuple[Field, ...] = ()
     """The new columns whose defaults become their initial values when the statement runs."""
+    advice: str = ""
+    """The end of the message if a document breaks a new rule."""
 
     def protecting(self) -> Redeclare:
         """Add a check that dropped columns are empty, for a table that is write-once or needs approvals."""

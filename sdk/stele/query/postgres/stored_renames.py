@@ -27,6 +27,8 @@ def stored_rename(tables: Tables, table: Table, labels: Sql) -> list[Step] | Non
     # A source writes by stored names, and a provable index cannot be created in a transaction.
     if not table.is_blank or table.is_beside_source or any(each.provable for each in table.indexes):
         return None
+    if table.sql.computed:
+        return None
     if entry.write_once_seq is not None and entry.label != table.label:
         return None  # The rules then refuse the label.
     name = table.name if entry.label in (table.label, *tables) else entry.label

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import count, filterfalse
-from typing import Any
+from typing import Any, Literal
 
 from msgspec.structs import replace
 
@@ -15,6 +15,7 @@ from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import sequence_name, with_identity
+from stele.query.postgres.index_elements import Element
 from stele.query.postgres.key_names import key_name
 from stele.query.postgres.long_names import generated_name
 from stele.query.postgres.relations import Tables, exists, relations_of, table_named
@@ -27,10 +28,16 @@ from stele.query.postgres.schema_steps import (
 )
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, NOT_SUPPORTED, WRONG_TYPE, Invalid, unsupported
 from stele.query.postgres.syntax import Identifier
-from stele.query.postgres.type_changes import TypeChange, check_constraints, conversion_step, type_change
+from stele.query.postgres.type_changes import (
+    TypeChange,
+    check_constraints,
+    conversion_step,
+    indexed_columns,
+    type_change,
+)
 from stele.query.postgres.types import Type, of_field
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, Table, path_of
-from stele.rules.declaration import Check, Declaration, Field, folded, quoted
+from stele.rules.declaration import Check, Condition, Declaration, Field, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.field_notes import Identity, NoteName
@@ -39,7 +46,7 @@ from stele.rules.keys import key_fields
 from stele.rules.labels import columns_by_label, free_name
 from stele.rules.redeclaration import dropped_columns, pruned
 from stele.rules.references import AnyKey, References, keys_of, references_of
-from stele.rules.sql import NO_SQL, ForeignKey, constraint_names
+from stele.rules.sql import NO_SQL, Computed, ForeignKey, constraint_names
 from stele.rules.table import TableEntry
 
 
@@ -54,6 +61,7 @@ class TableDraft:
         self.declared = self._before = with_not_nulls(table.declaration or Declaration(), table.entry.sql)
         self.sql = table.sql
         self.write_once: bool | None = None
+        self.advice = ""
         self._tables = tables
         self._relations = relations_of(tables) | {table.label}
         self._added: list[Field] = []
@@ -193,7 +201,7 @@ class TableDraft:
         self.sql = self.sql.pruned(self.declared)
         for index in self.table.indexes:
             paths = [*index.fields, *filter(None, [index.sum])]
-            if any(folded(path_of(each)[0]) == folded(field.name) for each in paths):
+            if folded(field.name) in map(folded, indexed_columns(self.table.sql, paths)):
                 self.drop_index(index.name)
 
     def _former_columns(self) -> list[str]:
@@ -317,28 +325,53 @@ class TableDraft:
     def add_index(
         self,
         name: Identifier | None,
-        columns: Sequence[Identifier],
+        elements: Sequence[Element],
         unique: bool,
         *,
         is_constraint: bool = False,
-        options: Sequence[str] = (),
+        where: syntax.Node | None = None,
     ) -> None:
-        names = self._listed(columns)
+        self._listed([each.column for each in elements if not each.function])
         if name is not None and name.text in self._relations:
             raise exists(name)
         if unique:
-            self._check_spelled_once(columns)
+            self._check_spelled_once([each.column for each in elements])
         suffix = "key" if is_constraint else "idx"
-        words = [each.text for each in columns]
+        words = [each.function or each.column.text for each in elements]
         label = self._free_name(words, suffix, self._relations) if name is None else name.text
         taken = [each.name for each in self.table.indexes if each.name not in self._dropped]
         taken += [each.name for each in self._created]
         taken += [key_name(self.table.name, self.declared)] if self.declared.primary_key else []
         text = self._new_index(label, re.sub(r"^-|[^A-Za-z0-9_-]", "_", label), taken)
-        self.sql = self.sql.with_index(text, options=tuple(options) if any(options) else ())
+        options = tuple([each.options for each in elements])
+        self.sql = self.sql.with_index(text, options=options if any(options) else ())
+        names = []
+        for column, function, _ in elements:
+            field = Condition("field", path=(stored := self.column(column).name,))
+            names.append(self._compute(text, function, stored, field) if function else stored)
+        if where is not None:
+            names.append(self._compute(text, "where", text, condition_of(where, self.label, self.columns)))
         if is_constraint:
             self._unique[text] = names[0]
         self._created.append(CreateIndex(self.table.name, text, tuple(map(quoted, names)), unique))
+
+    def _compute(
+        self, index: str, function: Literal["lower", "upper", "where"], subject: str, operand: Condition
+    ) -> str:
+        """Give an index a computed field, and return the field's name."""
+        taken = [*self.table.sql.computed, *self.sql.computed, *(each.name for each in self.declared.fields)]
+        made = Computed(free_name(f"{function}({subject})", taken), function, operand)
+        self.sql = self.sql.with_index(index, computed=(*self.sql.index(index).computed, made))
+        return made.name
+
+    def check_constraint_exists(self, name: Identifier) -> None:
+        if name.text not in constraint_names(self.declared, self.sql):
+            raise self._no_constraint(name)
+
+    def _no_constraint(self, name: Identifier) -> Invalid:
+        return Invalid(
+            "42704", f'constraint "{name.text}" of relation "{self.label}" does not exist', name.at
+        )
 
     def drop_constraint(self, name: Identifier, is_optional: bool, *, cascades: bool) -> None:
         before, keys = self.declared, keys_of(self.entry)
@@ -357,8 +390,7 @@ class TableDraft:
         if found := [each for each in self.table.indexes if each.unique and label_of(each.name) == name.text]:
             self.drop_index(found[0].name)
         elif self.declared == before and keys_of(self.entry) == keys and not is_optional:
-            message = f'constraint "{name.text}" of relation "{self.label}" does not exist'
-            raise Invalid("42704", message, name.at)
+            raise self._no_constraint(name)
         self.declared, self.sql = pruned(self.declared), self.sql.pruned(self.declared)
 
     # The result.
@@ -458,7 +490,7 @@ class TableDraft:
     def _redeclaration(self, declared: Declaration) -> Redeclare:
         stored, sql = split_not_nulls(declared, self.sql)
         after, entry = None if stored == Declaration() else stored, self.table.entry
-        step = Redeclare(entry.name, entry.declaration, after, after, self.write_once)
+        step = Redeclare(entry.name, entry.declaration, after, after, self.write_once, advice=self.advice)
         return step if sql == self.table.sql else replace(step, sql=sql, replaced_sql=entry.sql)
 
     @property

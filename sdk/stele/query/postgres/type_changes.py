@@ -18,12 +18,14 @@ from stele.query.postgres.sqlstates import NOT_SUPPORTED, WRONG_TYPE, Invalid, u
 from stele.query.postgres.syntax import Identifier
 from stele.query.postgres.types import INTEGERS, UNKNOWN, Type, field_of, of_field
 from stele.query.syntax.schema import CreateIndex, Table, path_of
+from stele.rules.computed_fields import computed_among, inputs_of
 from stele.rules.conditions import terms_of
-from stele.rules.declaration import Declaration, Field, field_named
+from stele.rules.declaration import Condition, Declaration, Field, field_named
 from stele.rules.initial_values import split_not_nulls, with_not_nulls
 from stele.rules.keys import key_fields
 from stele.rules.labels import columns_by_label
 from stele.rules.references import keys_of
+from stele.rules.sql import NO_SQL, Sql
 from stele.rules.table import TableEntry
 
 _SAME_VALUES = (INTEGERS, ("text", "varchar"))
@@ -56,6 +58,12 @@ class TypeChange(NamedTuple):
 
 def columns_in(entry: TableEntry) -> dict[str, Field]:
     return columns_by_label(with_not_nulls(entry.declaration or Declaration(), entry.sql), entry.sql)
+
+
+def indexed_columns(sql: Sql, paths: Iterable[str]) -> list[str]:
+    """The columns on which an index of these paths depends."""
+    names = [path_of(each)[0] for each in paths]
+    return names + inputs_of(computed_among(sql, names))
 
 
 def is_stored_alike(old: Field, new: Field) -> bool:
@@ -99,10 +107,16 @@ def check_constraints(entry: TableEntry, others: Sequence[TableEntry], changes: 
         old, new = of_field(change.old), of_field(change.new)
         if change.keeps_values or old.category == new.category in ("N", "S"):
             continue
-        for check in (entry.declaration or Declaration()).checks:
-            terms = [each for each in terms_of(check.condition) if each.op != "is-null"]
+        rules = [
+            (f'check "{each.name}"', each.condition) for each in (entry.declaration or Declaration()).checks
+        ]
+        for index in (entry.sql or NO_SQL).indexes:
+            operands = tuple([each.operand for each in index.computed])
+            rules.append((f'index "{index.label or index.name}"', Condition("and", operands)))
+        for rule, condition in rules:
+            terms = [each for each in terms_of(condition) if each.op != "is-null"]
             if any(one.path[:1] == (change.old.name,) for each in terms for one in each.operands):
-                message = f'check "{check.name}" does not apply to type {new}: drop it, and add it again'
+                message = f"{rule} does not apply to type {new}: drop it, and add it again"
                 is_cast = old.name == "varchar" or old.category == new.category  # PostgreSQL may keep it.
                 raise Invalid(NOT_SUPPORTED if is_cast else "42883", message)
     entries = {each.name: each for each in (*others, entry)}
@@ -146,14 +160,18 @@ def conversion_step(
         CreateIndex(table.name, each.name, each.fields, each.unique)
         for each in table.indexes
         if not each.provable and each.name not in dropped_indexes
-        if any(field_named([fields[name] for name in changes], path_of(one)[0]) for one in each.fields)
+        if any(
+            field_named([fields[name] for name in changes], one) for one in indexed_columns(sql, each.fields)
+        )
     ]
+    inputs = inputs_of(sql.computed.values())
+    is_recomputed = any(name in inputs and each.old.type != each.new.type for name, each in changes.items())
     assignments = [
         f"{quote_ident(sql.column_label(name))} = {each.using}\n" for name, each in changes.items()
     ]
     return Convert(
         Redeclare(table.name, table.declaration, stored, replace(stored, checks=checks), sql=sql),
-        may_be_free=not ending and all(each.is_cast for each in changes.values()),
+        may_be_free=not (ending or is_recomputed) and all(each.is_cast for each in changes.values()),
         statement=f"UPDATE {quote_ident(table.label)} SET {', '.join(assignments)}",  # noqa: S608
         indexes=tuple(indexes),
     )

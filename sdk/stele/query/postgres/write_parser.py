@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from stele.query.postgres import syntax
+from stele.query.postgres.index_elements import Element, element
 from stele.query.postgres.query_parser import QueryParser
 from stele.query.postgres.syntax import Identifier, Node, Target
 
@@ -16,7 +17,8 @@ Assignment = tuple[Identifier, Node | None]
 class OnConflict(Node):
     """An ON CONFLICT clause: DO UPDATE, or DO NOTHING if it has no `assignments`."""
 
-    columns: tuple[Identifier, ...]
+    elements: tuple[Element, ...]
+    predicate: Node | None
     constraint: Identifier | None
     assignments: tuple[Assignment, ...] = ()
     where: Node | None = None
@@ -98,17 +100,16 @@ class WriteParser(QueryParser):
         return self.query()
 
     def _on_conflict(self) -> OnConflict:
-        at, columns = self.token.at, self.names()
-        constraint = self.name() if not columns and self.take_all("ON", "CONSTRAINT") else None
-        if self.next_is("WHERE"):
-            raise self.unsupported("a partial index")
+        at, elements = self.token.at, self.enclosed(lambda: element(self)) if self.next_is("(") else ()
+        predicate = self._where() if elements else None
+        constraint = self.name() if not elements and self.take_all("ON", "CONSTRAINT") else None
         self.need("DO")
         if self.need("NOTHING", "UPDATE").word == "NOTHING":
-            return OnConflict(columns, constraint, at=at)
-        if not columns and constraint is None:
+            return OnConflict(elements, predicate, constraint, at=at)
+        if not elements and constraint is None:
             message = "ON CONFLICT DO UPDATE requires inference specification or constraint name"
             raise self.error("42601", message, at)
-        return OnConflict(columns, constraint, self._assignments(), self._where(), at=at)
+        return OnConflict(elements, predicate, constraint, self._assignments(), self._where(), at=at)
 
     def _assignments(self) -> tuple[Assignment, ...]:
         self.need("SET")

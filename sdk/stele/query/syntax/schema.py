@@ -6,6 +6,7 @@ import re
 from collections.abc import Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
@@ -15,6 +16,8 @@ from stele.rules.initial_values import initials_among
 from stele.rules.sql import NO_SQL, Sql
 from stele.rules.sql_fields import with_sql_types
 from stele.rules.table import TableEntry
+
+COMPUTED = "\0"
 
 
 class Index(msgspec.Struct, frozen=True):
@@ -42,6 +45,11 @@ def path_of(field: str) -> tuple[str, ...]:
 
 
 _NAME = re.compile(r'"((?:[^"]|"")+)"|([^".]+)')
+
+
+def computed_path(function: str, path: tuple[str, ...]) -> tuple[str, ...]:
+    """The path under which plans know a function of a column."""
+    return (COMPUTED, function, *path)
 
 
 def create_index(table: str, fields: Sequence[str], *, provable: bool = False, sum: str | None = None) -> str:
@@ -113,12 +121,23 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
 
     @property
     def readable_indexes(self) -> tuple[Index, ...]:
-        return tuple([each for each in self.indexes if not each.is_pending])
+        """The indexes that plans can read. A computed field has a path that no column can have."""
+        found = [each for each in self.indexes if not each.is_pending]
+        paths = {
+            name: ".".join(map(quoted, computed_path(each.function, each.operand.path)))
+            for name, each in self.sql.computed.items()
+        }
+        for place, each in enumerate(found if paths else ()):
+            found[place] = replace(
+                each, fields=tuple([paths.get(path_of(one)[0], one) for one in each.fields])
+            )
+        return tuple(found)
 
     @property
     def indexes_of_stored(self) -> tuple[Index, ...]:
         """The indexes that PartiQL can read. It sees stored documents, without initial values."""
-        return tuple([each for each in self.readable_indexes if not self.has_initials_in(each.fields)])
+        found = [each for each in self.readable_indexes if each in self.indexes]  # None with computed fields.
+        return tuple([each for each in found if not self.has_initials_in(each.fields)])
 
     def has_initials_in(self, fields: Sequence[str]) -> bool:
         return bool(initials_among(self.entry.sql, (path_of(each)[0] for each in fields)))
