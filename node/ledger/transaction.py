@@ -38,7 +38,15 @@ from stele.rules.index_layout import Layout, key_in
 from stele.rules.provable import Provable, provable_of
 from stele.rules.table import IndexDefinition
 from stele.rules.writes import check_revision
-from storage.commands import Operation, SignedOperation, StartCounter, Steps, Transact, encode_command
+from storage.commands import (
+    Condition,
+    Operation,
+    SignedOperation,
+    StartCounter,
+    Steps,
+    Transact,
+    encode_command,
+)
 from storage.errors import TableDropped, TableUnknown
 from storage.index.reading import IndexRange
 from storage.index.survey import Survey
@@ -140,6 +148,8 @@ class Transaction:
 
         A rollback leaves them as they are, but may return to the place from before a restart.
         """
+        self.counter_conditions: dict[str, Condition] = {}
+        """What the commit requires of the stored counters that the transaction uses or replaces, by key."""
         self.deferrals: Mapping[str, bool] = {}
         """What SET CONSTRAINTS has chosen: whether a key is deferred, by its name, or by "" for all."""
         self.hidden_tables: set[str] = set()
@@ -669,7 +679,7 @@ class Transaction:
             0,
             by,
             tuple(operations),
-            (*self._reads.conditions(), *definitions),
+            (*self._reads.conditions(), *definitions, *self.counter_conditions.values()),
             self.read_seq,
             idempotency_key=None if self.key is None else self.key.text,
             request_digest=b"" if self.key is None else self.key.digest,

@@ -27,7 +27,6 @@ from node.service.query_workers import AllTables, QueryWorkers, TakeRows
 from node.service.referencing import acted_tables, check_actions
 from node.service.schema.changes import OVERTAKEN, SchemaChanges, row_of, show_block
 from node.service.schema.claims import SchemaClaims
-from node.service.schema.counters import restart_identities
 from node.service.sender import Sender
 from node.service.stale_values import without_stale_values
 from node.service.statement_reads import NamedReads, StatementReads, content_of
@@ -391,7 +390,7 @@ class Statements:
             for each in found.writes:
                 transaction.write(each.table, each.key, each.document)
             for table in found.restarted:
-                restart_identities(transaction, table)
+                await self.schema.counters.restart_all(transaction, table)
             _record(transaction, ask, found)
         return found
 

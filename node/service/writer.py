@@ -653,6 +653,9 @@ def explained(refused: Refused, command: Transact, transaction: Transaction) -> 
     if refused.reason not in ("condition-failed", "version-mismatch") or place is None:
         return refused
     read = command.conditions[place]
+    if read in transaction.counter_conditions.values():
+        detail = "a counter was used and restarted or renamed at the same time: repeat the transaction"
+        return replace(refused, reason="condition-failed", detail=detail)
     if read.table == CATALOGUE_TABLE and read.key is not None:
         detail = (
             f"the holds or the definition of table {read.key!r} changed during the transaction: repeat it"

@@ -14,7 +14,7 @@ from hashlib import sha256
 from msgspec.structs import replace
 
 from stele.format.canonical import canonicalize
-from stele.rules.system import counter_key
+from stele.rules.system import counter_key, restart_key
 from storage import keys, limits
 from storage.apply.appending import append_block
 from storage.apply.catalogue import CatalogueChange, change_entry
@@ -197,5 +197,8 @@ def _start_counter(
         return Refused("condition-failed", f"column {step.column!r} has got a counter meanwhile: try again")
     put = Operation("put", counters.name, key, canonicalize({"next": str(step.next)}), step.salt)
     by = command.by if step.replaces else BY_CLUSTER  # A restart may be all that its transaction does.
-    write = Transact(state.name, command.tx, command.at, by, (), system=(put,))
+    mark = replace(put, key=restart_key(key), salt=sha256(step.salt + b"restart").digest())
+    write = Transact(
+        state.name, command.tx, command.at, by, (), system=(put, mark) if step.replaces else (put,)
+    )
     return _refused(commit(state, transition, write, ()))

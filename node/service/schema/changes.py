@@ -109,6 +109,8 @@ class SchemaChanges:
                 raise send_alone("UNDROP TABLE")
             case Unused():
                 transaction.remember_keys(step.table)
+                if step.is_blank:
+                    await self.counters.require_unused(transaction, step.table)
             case Run() | Convert():
                 if run is None:
                     raise TypeError("only a statement of PostgreSQL's dialect can run others")

@@ -19,6 +19,7 @@ from msgspec.json import decode
 
 from node.access.roles import NODE
 from node.ledger.committer import CommitUnknown, Overloaded
+from node.ledger.planned import definition_condition
 from node.ledger.transaction import CounterPlace, Transaction
 from node.problems import Problem
 from node.service.writer import Writer, refusal
@@ -27,7 +28,7 @@ from stele.format.names import table_name
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from stele.rules.declaration import Declaration, field_named, identities_of
 from stele.rules.field_notes import Identity
-from stele.rules.system import counter_key
+from stele.rules.system import counter_key, restart_key
 from storage.commands import Condition, Operation, Transact
 from storage.outcomes import Refused
 from storage.view import Revision, View
@@ -91,14 +92,15 @@ class Counters:
         repeated = self._repeated(transaction, table, column)
         found = [repeated.pop() for _ in range(min(count, len(repeated)))]
         if len(found) < count:
-            found += await self._advance(transaction.view, table, column, count - len(found))
+            found += await self._advance(transaction, table, column, count - len(found))
         return found
 
-    async def _advance(self, view: View, table: str, column: str, count: int) -> range:
-        key, identity = _counter(view, table, column)
+    async def _advance(self, transaction: Transaction, table: str, column: str, count: int) -> range:
+        view, (key, identity) = transaction.view, _used(transaction, table, column)
         held, step = self._range(view, key), identity.step
         async with held.lock:
             stored, first = await self._read(view, key, held, identity)
+            self._require_unchanged(transaction, restart_key(key))
             taken = range(first, first + count * step, step)
             if taken[-1] > identity.most:
                 return range(0)
@@ -115,8 +117,7 @@ class Counters:
             place, first, _ = own
             transaction.numbers[place] = max(first, number)
             return
-        view = transaction.view
-        key, identity = _counter(view, table, column)
+        view, (key, identity) = transaction.view, _used(transaction, table, column)
         held = self._range(view, key)
         async with held.lock:
             stored, first = await self._read(view, key, held, identity)
@@ -129,8 +130,7 @@ class Counters:
         if _unstored(transaction, table, column):
             transaction.restart_counter(table, column, number)
             return
-        view = transaction.view
-        key, identity = _counter(view, table, column)
+        view, (key, identity) = transaction.view, _used(transaction, table, column)
         held = self._range(view, key)
         async with held.lock:
             stored, first = await self._read(view, key, held, identity)
@@ -139,6 +139,32 @@ class Counters:
                 raise Problem("query-invalid", detail, sqlstate=NOT_SUPPORTED)
             await self._write(view, key, held, stored, number)
             held.first = number
+
+    async def restart_all(self, transaction: Transaction, table: str) -> None:
+        """Return the counters of a table that TRUNCATE has emptied to their first values."""
+        view = transaction.view
+        for column, identity in identities_of(view.declaration(table)).items():
+            if not transaction.is_new(table):
+                if not view.has_counter(view.id_of(table), column):
+                    continue
+                key = counter_key(view.id_of(table), column)
+                async with (held := self._range(view, key)).lock:
+                    held.end = held.first  # The next number needs a reservation, which the commit notices.
+                    self._require_unchanged(transaction, key)
+            transaction.restart_counter(table, column, identity.start)
+
+    async def require_unused(self, transaction: Transaction, table: str) -> None:
+        """Let the commit fail if another transaction has ever advanced a counter of the table."""
+        view = transaction.view
+        for column in () if transaction.is_new(table) else identities_of(view.declaration(table)):
+            name, key = await self.prepare(view), counter_key(view.id_of(table), column)
+            transaction.counter_conditions[key] = _at_version(name, key, None)
+
+    def _require_unchanged(self, transaction: Transaction, key: str) -> None:
+        store, ledger = self._writer.store, transaction.view.ledger
+        if key not in transaction.counter_conditions:
+            name = store.counters_name(ledger)
+            transaction.counter_conditions[key] = _at_version(name, key, store.view(ledger).get(name, key))
 
     def _range(self, view: View, key: str) -> _Range:
         found = self._ranges.setdefault((view.ledger_id, key), _Range())
@@ -168,11 +194,22 @@ class Counters:
     async def _write(self, view: View, key: str, held: _Range, stored: Revision | None, end: int) -> None:
         writer, name = self._writer, self._writer.store.counters_name(view.ledger)
         put = Operation("put", name, key, canonicalize({"next": str(end)}), writer.stamps.salt())
-        version = None if stored is None else stored.version
-        unchanged = Condition(name, key, None, version, "absent" if stored is None else "version")
+        conditions = [_at_version(name, key, stored)]
+        if stored is None:  # A rename may have replaced a counter that was never used.
+            conditions.append(
+                definition_condition(table_name(key.partition(":")[0]), view, writer.store.view(view.ledger))
+            )
         tx, at_us = writer.new_stamp()
         command = Transact(
-            view.ledger, tx, at_us, NODE.name, (), (unchanged,), ledger_id=view.ledger_id, system=(put,)
+            view.ledger,
+            tx,
+            at_us,
+            NODE.name,
+            (),
+            (*conditions,),
+            view.seq,
+            ledger_id=view.ledger_id,
+            system=(put,),
         )
         held.tx = b""  # After an unknown outcome, the range may be smaller than it was.
         try:
@@ -209,12 +246,16 @@ class Counters:
         return transaction.replayed_numbers[table, column]
 
 
-def restart_identities(transaction: Transaction, table: str) -> None:
-    """Return the counters of a table that TRUNCATE has emptied to their first values."""
-    view = transaction.view
-    for column, identity in identities_of(view.declaration(table)).items():
-        if transaction.is_new(table) or view.has_counter(view.id_of(table), column):
-            transaction.restart_counter(table, column, identity.start)
+def _at_version(table: str, key: str, stored: Revision | None) -> Condition:
+    version = None if stored is None else stored.version
+    return Condition(table, key, None, version, "absent" if stored is None else "version")
+
+
+def _used(transaction: Transaction, table: str, column: str) -> tuple[str, Identity]:
+    """As `_counter`, for a transaction that moves the stored counter, and so has not replaced it."""
+    key, identity = _counter(transaction.view, table, column)
+    transaction.counter_conditions.pop(key, None)
+    return key, identity
 
 
 def _counter(view: View, table: str, column: str) -> tuple[str, Identity]:

@@ -55,6 +55,11 @@ def counter_key(table_id: str, column: str) -> str:
     return f"{table_id}:{sha256(column.encode()).hexdigest()[:_COLUMN_HASH_LENGTH]}"
 
 
+def restart_key(counter: str) -> str:
+    """The key of the document that each restart of a counter writes."""
+    return f"{counter}:restart"
+
+
 def system_kind(table: str, is_marked: bool) -> SystemKind | None:
     """What a system table holds; None for a user's table.
 

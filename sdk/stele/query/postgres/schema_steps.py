@@ -119,6 +119,8 @@ class Unused(msgspec.Struct, frozen=True, tag=True):
     """Require at the commit that an unused table has had no row from another transaction."""
 
     table: str
+    is_blank: bool = False
+    """Whether its counters must be unused too."""
 
 
 Step = Convert | CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart | Run | Unused

@@ -41,9 +41,15 @@ def stored_rename(tables: Tables, table: Table, labels: Sql) -> list[Step] | Non
     if name == table.name:
         dropped = [DropIndex(name, each.name) for each in old if each not in new]
         created = [each for each in new if each not in old]
-        return [Unused(name), *dropped, _redeclared(table, declared, sql), *created]
+        return [Unused(name, is_blank=True), *dropped, _redeclared(table, declared, sql), *created]
     creation = CreateTable(name, declaration=table.declaration and declared, sql=sql.stored)
-    return [Unused(table.name), creation, *new, *_followers(tables, table, name), DropTable(table.name)]
+    return [
+        Unused(table.name, is_blank=True),
+        creation,
+        *new,
+        *_followers(tables, table, name),
+        DropTable(table.name),
+    ]
 
 
 def _labelled(entry: TableEntry, table: str, index: CreateIndex) -> CreateIndex:
