@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from node.ledger.committer import CommandTooLarge
 from node.ledger.dropped_columns import removing_stale_values
+from node.ledger.labels import check_unlabelled, written_names
 from node.ledger.transaction_size import DECLARED_VALUES_MAX, TOO_MANY_VALUES, check_size
 from stele.rules.conversion import stored_payload
 from stele.rules.declaration import Declaration
@@ -48,6 +49,8 @@ class Converting:
     def converted(self, command: Command) -> Command:
         """The command, with its documents converted to their tables' field types. Raises CommitError."""
         if isinstance(command, Transact):
+            if not command.information:  # Statements may keep such a field, and are checked when they run.
+                self._check_labels(command)
             declared = partial(self.store.declaration, command.ledger)
             found = self._steps(command) if type(command) is Steps else self._written(command, declared)
             check_size(self.store, found)
@@ -56,6 +59,12 @@ class Converting:
             declared = partial(self.store.declaration, command.ledger)
             return replace(command, wanted=self._written(command.wanted, declared))
         return command
+
+    def _check_labels(self, command: Transact) -> None:
+        state = self.store.machine.ledgers.get(command.ledger)
+        for each in () if state is None else command.operations:
+            if (table := state.tables.get(each.table)) is not None and table.active and each.payload:
+                check_unlabelled(table.entry, written_names(each.op, each.payload))
 
     def _steps(self, command: Steps) -> Transact:
         """Convert each step's documents to the declarations that the steps before it leave."""

@@ -54,6 +54,8 @@ def look_up(
     planned, _, postgres, paths = prepared
     (reading,) = planned.readings
     entry = {each.name: each.entry for each in tables}[reading.table]
+    if postgres is None and entry.sql is not None and entry.sql.dropped:
+        raise TooCostly  # The general path hides their old values.
     declaration, sql = entry.declaration, None if postgres is None else entry.sql
     context = context_of(ask)
     keys: list[str] = []

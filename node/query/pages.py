@@ -102,6 +102,14 @@ class HasTarget(_Request, frozen=True):
     key: str
 
 
+class WithoutDropped(_Request, frozen=True):
+    """Asks again for those of the documents that have old values of dropped columns, without these values."""
+
+    keys: list[str]
+    names: frozenset[str]
+    past: Snapshot | None
+
+
 class SurveyIndex(_Request, frozen=True):
     """Asks whether queries compare some indexed values differently from the index, as with time strings.
 
@@ -210,6 +218,7 @@ Wanted = (
     DocumentRead
     | Between
     | HasTarget
+    | WithoutDropped
     | SurveyIndex
     | SurveyKeys
     | WatchKeys

@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
+from msgspec.json import encode
 from msgspec.structs import replace
 
 from node import limits
@@ -26,6 +27,7 @@ from node.query.pages import (
     Total,
     WalkChanges,
     WatchRanges,
+    WithoutDropped,
 )
 from node.query.pages import Page as Page
 from node.query.pages import ReadPages as ReadPages
@@ -171,6 +173,16 @@ class Tables(dict[str | Past, Documents]):
             for page in self._read_pages(wanted)
         ]
 
+    def _read_current(self, scan: Scan, names: frozenset[str], wanted: Sequence[Wanted]) -> Sequence[Page]:
+        """Read pages without the old values of the dropped columns with these names."""
+        pages, marks = [*self._read_pages(wanted)], [encode(each) + b":" for each in names]
+        past = scan.past if isinstance(scan.past, Snapshot) else None
+        for place, page in enumerate(pages):
+            if keys := [key for key, payload in page.documents if any(each in payload for each in marks)]:
+                (current,) = self._ask([WithoutDropped(scan.table, keys, names, past)])
+                pages[place] = replace(page, documents=[*dict(page.documents + current.documents).items()])
+        return pages
+
     def _count(self, wanted: Wanted, count: int) -> None:
         """Count documents read. Warn or raise IndexMissing if a missing index makes a scan too long."""
         self.documents_read[wanted.table, wanted.index if isinstance(wanted, ByIndex) else None] += count
@@ -195,15 +207,20 @@ class Tables(dict[str | Past, Documents]):
         schema = self._schemas.get(wanted.table) or Table.new(wanted.table)
         indexes = _Indexes(schema, self._ask, wanted.past)
         tables: dict[Projection | None, Documents] = {}
-        sql = self._sql_of(schema, wanted.past) if self._fills else None
+        sql = self._sql_of(schema, wanted.past)
+        dropped = () if sql is None or self._fills else sql.dropped
         link = self._link
-        if initial_values(sql):
+        if self._fills and initial_values(sql):
             link = link._replace(read_pages=partial(self._read_filled, sql))
 
         def table(projection: Projection | None) -> Documents:
             if projection in tables:
                 return tables[projection]
-            reader = TableReader(wanted, link, schema.declaration, indexes, projection)
+            names = frozenset(
+                [each for each in dropped if below(projection.used if projection else WHOLE, each)]
+            )
+            own = link._replace(read_pages=partial(self._read_current, wanted, names)) if names else link
+            reader = TableReader(wanted, own, schema.declaration, indexes, projection)
             found = tables[projection] = IndexedTable(
                 reader.all,
                 reader.one,

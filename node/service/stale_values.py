@@ -1,8 +1,9 @@
-"""Removes the values of dropped columns from a statement's writes (node/ledger/dropped_columns.py)."""
+"""Removes old values of dropped columns from reads and writes (node.ledger.dropped_columns)."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from functools import cache
 from typing import Any
 
 from msgspec.json import encode
@@ -11,7 +12,23 @@ from msgspec.structs import replace
 from node.ledger.dropped_columns import dropped_in, values_in, without_fields
 from node.ledger.transaction import Transaction
 from node.query.messages import Write
+from node.query.pages import WithoutDropped
 from storage.store import Store
+from storage.view import View
+
+
+def current_contents(
+    store: Store, view: View, transaction: Transaction | None, wanted: WithoutDropped
+) -> Iterator[tuple[str, bytes]]:
+    """The wanted documents that were written before the drop of a column, without its value."""
+    stale_at = cache(lambda seq: wanted.names - dropped_in(store.view(view.ledger, seq), wanted.table))
+    for key in wanted.keys:
+        stored = view.get(wanted.table, key)
+        if (found := stored if transaction is None else transaction.get(wanted.table, key)) is None:
+            continue
+        seq = stored.seq if stored is not None and stored.payload == found.payload else view.seq
+        if found.payload and (names := stale_at(seq)):
+            yield key, without_fields(found.payload, names)
 
 
 def without_stale_values(

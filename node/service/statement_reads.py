@@ -43,6 +43,7 @@ from node.query.pages import (
     WatchKeys,
     WatchRanges,
     WeighRanges,
+    WithoutDropped,
     history_after,
 )
 from node.query.revisions import MEMBERS
@@ -54,6 +55,7 @@ from node.service.revision_texts import RevisionTexts
 from node.service.scan_choice import prefers_scan
 from node.service.schema.counters import Counters
 from node.service.sender import Sender
+from node.service.stale_values import current_contents
 from node.service.statement_columns import columns_page
 from node.service.statement_tables import hold_tables
 from node.service.statement_tables import tables_of as tables_of
@@ -240,6 +242,11 @@ class StatementReads:
                 return Page([])
             case HasTarget(table, key):
                 return Page([], has_key=self._has_target(table, key))
+            case WithoutDropped(table, past=past):
+                view = await self._view_of(table, past) if past else self.view
+                async with self.views.reads.slice():
+                    own = None if past else self.transaction
+                    return Page([*current_contents(self.views.store, view, own, wanted)])
             case SurveyIndex():
                 return await self._survey(wanted)
             case WatchRanges(table, index, ranges):
@@ -735,6 +742,12 @@ class NamedReads:
         if isinstance(wanted, CountEntries):
             return Page([])  # The client counts the documents itself.
         page = await self._read_page(wanted)
+        if isinstance(wanted, WithoutDropped) and page.documents:
+            detail = (
+                f"a proof shows the stored documents, which have old values of {min(wanted.names)!r}, a "
+                "dropped column: select other fields by name"
+            )
+            raise Problem("query-invalid", detail)
         found = self.keys.setdefault(wanted.table, {})
         if isinstance(wanted, ByKey | HasTarget):
             found[wanted.key] = None

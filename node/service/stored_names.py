@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from node.access.roles import Principal
+from node.ledger.labels import check_unlabelled
 from node.problems import Problem
 from node.query.messages import Write
 from node.service.statement_tables import tables_of
@@ -55,17 +56,10 @@ def stored_name(view: View, principal: Principal, table: str) -> str:
 
 
 def check_written_fields(view: View, writes: Iterable[Write]) -> None:
-    """Raise Problem if a statement sets an undeclared field that is the label of a column."""
+    """Raise LabelWritten if a statement sets an undeclared field that is the label of a column."""
     for write in writes:
-        if not write.undeclared or (info := view.table(write.table)) is None or info.entry.sql is None:
-            continue
-        for column in info.entry.sql.columns:
-            if column.label and column.label in write.undeclared:
-                raise Problem(
-                    "query-invalid",
-                    f"{column.label!r} is the label of a column of {write.table}, which would not show the "
-                    f"value: write its stored name, {column.name!r}",
-                )
+        if write.undeclared and (info := view.table(write.table)) is not None:
+            check_unlabelled(info.entry, write.undeclared)
 
 
 def label_hint(view: View, principal: Principal, name: str) -> str:

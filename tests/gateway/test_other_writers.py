@@ -144,3 +144,42 @@ def test_qldbs_drivers_get_defaults_and_valid_hashes_without_dropped_columns(nod
     block = ledger.qldb.get_block(Name=ledger.name, BlockAddress={"IonText": ledger.digest()[1]})
     check_block(read_text(block["Block"]["IonText"]))
     assert [dict(each) for each in ledger.run("SELECT * FROM t")] == [{"n": 2, "fee": Decimal("1.50")}]
+
+
+@pytest.mark.usefixtures("dropped")
+def test_partiql_reads_no_old_value_of_a_dropped_column(sql, ledger):
+    ledger.put("t", "9", {"id": 9, "ssn": "secret"})
+    seq, before = ledger.get("t", "9").seq, ledger.get("t", "1").seq
+    ledger.query("CREATE INDEX ON t (ssn)")
+    for source in ("t", f"t AS OF SEQ {seq}"):
+        assert ledger.query(f"SELECT VALUE id FROM {source} WHERE ssn = 'secret'") == [9]  # noqa: S608
+        assert ledger.query(f"SELECT * FROM {source} WHERE id = 1") == [{"id": 1, "n": 0, "free": 1}]  # noqa: S608
+    assert ledger.query("SELECT VALUE ssn FROM t AS OF SEQ ? WHERE id = 1", before) == ["secret"]
+    assert ledger.query("SELECT VALUE h.data.ssn FROM history(t) h WHERE h.metadata.id = '1'")[-1] == "secret"
+    assert ledger.get("t", "1").data["ssn"] == "secret"
+    with pytest.raises(SteleError, match="dropped"):
+        ledger.query("SELECT ssn FROM t WHERE id = 1", verify=True)
+    assert ledger.query("SELECT VALUE n FROM t WHERE id = 1", verify=True) == [0]
+    ledger.query("DELETE FROM t WHERE ssn = 'secret'")
+    assert sql("SELECT count(*) FROM t").fetchone() == (8,)
+
+
+def test_a_label_is_not_declared_or_written_as_a_field(sql, ledger):
+    sql("CREATE TABLE t (id int PRIMARY KEY, mail text)")
+    ledger.put("t", "1", {"id": 1, "mail": "a", "email": "older"})
+    sql("ALTER TABLE t RENAME mail TO email")
+    for write in (
+        lambda: ledger.query("ALTER TABLE t ADD email STRING"),
+        lambda: ledger.put("t", "2", {"id": 2, "email": "b"}),
+        lambda: ledger.update("t", "1", set={"email": "b"}),
+        lambda: ledger.transact(lambda tx: tx.put("t", "1", {"id": 1, "email": "b"})),
+        lambda: ledger.transact(
+            lambda tx: (tx.query("DELETE FROM t"), tx.put("t", "3", {"id": 3, "email": 1}))
+        ),
+        lambda: ledger.query("UPDATE t SET email = 'b'"),
+    ):
+        with pytest.raises(SteleError, match="email"):
+            write()
+    sql("UPDATE t SET email = 'c'")
+    ledger.put("t", "2", {"id": 2, "mail": "b"})
+    assert sql("SELECT email FROM t ORDER BY id").fetchall() == [("c",), ("b",)]

@@ -20,6 +20,7 @@ from node.access.deletions import MembersBehind
 from node.access.erasure_switch import ErasureNotAllowed
 from node.access.registry import AccessRefused
 from node.ledger.committer import CommandTooLarge, CommitUnknown, Overloaded, PredecessorFailed, ShuttingDown
+from node.ledger.labels import LabelWritten
 from node.ledger.past import NotPast, TimeAhead
 from node.ledger.read_set import TransactionTooLarge
 from node.ledger.reads import NotCaughtUp
@@ -74,6 +75,7 @@ _SLUGS: dict[type[Exception], str] = {
     TransferFailed: "transfer-failed",
     AccessRefused: "access-refused",
     TransactionTooLarge: "transaction-too-large",
+    LabelWritten: "constraint-violation",
     TransactionFull: "transaction-too-large",
     SessionUnknown: "session-unknown",
     SessionExpired: "session-expired",

@@ -39,6 +39,7 @@ from node.api.v1.tables import described_table
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
 from node.config import Config
+from node.ledger.labels import check_unlabelled, written_names
 from node.ledger.reads import Reads
 from node.ledger.sessions import SessionExpired, Sessions, SessionUnknown
 from node.ledger.transaction import Document, Key, Transaction
@@ -408,7 +409,7 @@ async def list_session_documents(
     headers=(_STEP,),
     body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
-    problems=("session-unknown", "session-expired", "transaction-too-large"),
+    problems=("session-unknown", "session-expired", "transaction-too-large", "constraint-violation"),
 )
 async def put_session_document(
     call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions
@@ -417,7 +418,7 @@ async def put_session_document(
     _, _, table, key = call.names
     payload = await bodies.document(call)
     async with transactions.of(call, query) as transaction:
-        transaction.write(table, key, payload)
+        _put(transaction, table, key, payload)
     return web.Response(status=204)
 
 
@@ -452,6 +453,7 @@ async def patch_session_document(
         call.note_read(table, [key])
         await call.log_reads()
         info = transaction.view.table(table)
+        check_unlabelled(info and info.entry, [path[0] for path, _ in change.add + change.set])
         try:
             payload = updated(info and info.declaration, before.payload, change, info and info.entry.sql)
         except ConstraintViolated as error:
@@ -735,7 +737,13 @@ def _put_all(call: Call, transaction: Transaction, puts: Sequence[BufferedPut]) 
             )
         if len(payload) > limits.DOCUMENT_SIZE_BYTES_MAX:
             raise document_too_large(f"{field}.data")
-        transaction.write(each.table, each.key, payload)
+        _put(transaction, each.table, each.key, payload)
+
+
+def _put(transaction: Transaction, table: str, key: str, payload: bytes) -> None:
+    info = transaction.view.table(table)
+    check_unlabelled(info and info.entry, written_names("put", payload))
+    transaction.write(table, key, payload)
 
 
 def _not_found(table: str, key: str) -> Problem:

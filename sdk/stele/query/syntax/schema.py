@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
 from stele.query.values.indexed import Contents
-from stele.rules.declaration import Declaration
+from stele.rules.declaration import Declaration, folded
 from stele.rules.initial_values import initials_among
 from stele.rules.sql import NO_SQL, Sql
 from stele.rules.sql_fields import with_sql_types
@@ -137,6 +137,8 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
     def indexes_of_stored(self) -> tuple[Index, ...]:
         """The indexes that PartiQL can read. It sees stored documents, without initial values."""
         found = [each for each in self.readable_indexes if each in self.indexes]  # None with computed fields.
+        dropped = {*map(folded, self.sql.dropped)}  # Their indexes have values that PartiQL does not see.
+        found = [each for each in found if all(folded(path_of(one)[0]) not in dropped for one in each.fields)]
         return tuple([each for each in found if not self.has_initials_in(each.fields)])
 
     def has_initials_in(self, fields: Sequence[str]) -> bool:
