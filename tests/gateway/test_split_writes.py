@@ -83,6 +83,15 @@ def test_an_upsert_of_a_query_refuses_a_repeated_key_before_its_first_part(both)
     both(CONTENTS)
 
 
+def test_an_upsert_in_parts_finds_repeated_values_of_a_partial_index(both):
+    both("CREATE TABLE t (id int, v text, n int)")
+    both("CREATE UNIQUE INDEX ON t (id) WHERE n > 0")
+    upsert = f"""INSERT INTO t SELECT n %% 30, {WIDE}, n - %s::int FROM generate_series(1, 31) n
+        ON CONFLICT (id) WHERE n > 0 DO UPDATE SET n = excluded.n"""
+    assert both(upsert, [0]) == "21000"
+    both(upsert, [1])
+
+
 def test_a_write_whose_parts_would_read_each_other_changes_nothing(ours):
     ours.execute("CREATE TABLE t (id int PRIMARY KEY, v text, n int)")
     ours.execute(f"INSERT INTO t SELECT n, {WIDE}, 0 FROM generate_series(1, 30) n")

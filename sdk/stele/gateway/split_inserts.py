@@ -12,7 +12,8 @@ from stele.client.schema.effects import entry_of
 from stele.gateway import limits
 from stele.gateway.errors import Refusal
 from stele.gateway.parts import PART_ROWS_MAX
-from stele.query.postgres.constraints import Unique, mark_of, uniques_of
+from stele.query.postgres.conflicts import inferred
+from stele.query.postgres.constraints import mark_of, uniques_of
 from stele.query.postgres.default_rows import proposed_rows
 from stele.query.postgres.sqlstates import Failed, Invalid
 from stele.query.postgres.statement import parse
@@ -83,19 +84,23 @@ def check_keys_differ(upsert: Statement, text: InsertText, rows: Sequence[str], 
     """
     conflict = cast("OnConflict", text.parsed().on_conflict)
     indexes = tuple([Index(each.name, tuple(each.fields), each.unique) for each in table.indexes])
-    uniques = uniques_of(Table(entry_of(table), indexes))
-    named = [each for each in uniques if conflict.constraint and each.name == conflict.constraint.text]
-    unique = named[0] if named else Unique("", tuple([each.text for each in conflict.columns]))
+    schema = Table(entry_of(table), indexes)
+    named = [
+        each for each in uniques_of(schema) if conflict.constraint and each.name == conflict.constraint.text
+    ]
     seen: set[object] = set()
     done = 0
     while batch := batch_of(rows[done : done + PART_ROWS_MAX]):
         done += len(batch)
         insert = with_text(upsert, f"{text.head} VALUES {', '.join(batch)}")
         try:
-            proposed = proposed_rows(table.name, Table(entry_of(table)).typed_declaration, *insert)
+            proposed = proposed_rows(table.name, schema.typed_declaration, *insert)
+            uniques = named or inferred(schema, conflict, text.parsed().table)
         except (Failed, Invalid) as error:
             raise Refusal(error.sqlstate, str(error)) from error
-        marks = [mark for each in proposed if (mark := mark_of(unique, each)) is not None]
+        marks = [
+            mark for each in proposed for unique in uniques if (mark := mark_of(unique, each)) is not None
+        ]
         count = len(seen) + len(marks)
         seen.update(marks)
         if len(seen) < count:

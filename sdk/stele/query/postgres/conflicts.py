@@ -8,6 +8,8 @@ from itertools import islice
 
 from stele.query.execute.run import Row
 from stele.query.plan.changes import Change, Updated
+from stele.query.postgres import syntax
+from stele.query.postgres.checks import condition_of
 from stele.query.postgres.constraints import (
     LOOKUPS_AT_ONCE,
     NOT_NULL_VIOLATION,
@@ -15,15 +17,38 @@ from stele.query.postgres.constraints import (
     Unique,
     Valid,
     mark_of,
+    uniques_of,
 )
 from stele.query.postgres.identity import numbered
+from stele.query.postgres.index_elements import conjuncts
 from stele.query.postgres.sqlstates import Failed, unsupported_value
+from stele.query.postgres.write_parser import OnConflict
+from stele.query.syntax.schema import Table
 from stele.query.values.model import MISSING, Value
 from stele.query.values.ranges import Range
-from stele.rules.declaration import Declaration, identities_of
+from stele.rules.declaration import Condition, Declaration, identities_of
 from stele.rules.keys import document_key
+from stele.rules.labels import columns_by_label
 
 _Stored = tuple[str, Value] | None
+
+
+def inferred(table: Table, clause: OnConflict, source: syntax.Table) -> list[Unique]:
+    """The unique indexes with the columns of an ON CONFLICT, whose conditions it repeats."""
+    columns = columns_by_label(table.typed_declaration, table.sql)
+    stored = {label: each.name for label, each in columns.items()}
+    named = {(stored.get(column.text, column.text), function) for column, function, _ in clause.elements}
+    found = [each for each in uniques_of(table) if {*each.elements} == named]
+    given: set[Condition] = set()
+    if clause.predicate is not None and any(each.computed for each in found):
+        given = conjuncts(
+            condition_of(clause.predicate, source.alias.name if source.alias else table.label, columns)
+        )
+    return [
+        each
+        for each in found
+        if all(conjuncts(one.operand) <= given for one in each.computed if one.function == "where")
+    ]
 
 
 @dataclass(frozen=True)

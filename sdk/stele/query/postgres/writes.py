@@ -10,12 +10,10 @@ from typing import Any
 from stele.query.execute.run import RunContext
 from stele.query.plan.changes import CheckedDelete, CheckedUpdate, Merge
 from stele.query.postgres import casts, mirrors, syntax
-from stele.query.postgres.checks import condition_of
 from stele.query.postgres.columns import assigned, default_of
-from stele.query.postgres.conflicts import Insertion
+from stele.query.postgres.conflicts import Insertion, inferred
 from stele.query.postgres.constraints import Constraints, Unique
 from stele.query.postgres.identity import next_numbers
-from stele.query.postgres.index_elements import conjuncts
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.relations import table_named
 from stele.query.postgres.scopes import Column, Namespace, Relation, Scope, exact, read, result_columns
@@ -177,21 +175,13 @@ class _WriteAnalyzer:
                 )
                 raise Invalid("42704", message, node.constraint.at)
         elif node.elements:
-            named = {(self._columns([each.column], "42701")[0].name, each.function) for each in node.elements}
-            found = [each for each in found if {*each.elements} == named and self._covers(node, each)]
+            self._columns([*dict.fromkeys(each.column for each in node.elements)], "42701")
+            found = inferred(self._table, node, self._node.table)
             if not found:
                 message = "there is no unique or exclusion constraint matching the ON CONFLICT specification"
                 raise Invalid("42P10", message, node.at)
         self._require(self._table.may_read or all(each.is_key for each in found))
         return found
-
-    def _covers(self, node: OnConflict, unique: Unique) -> bool:
-        """Whether ON CONFLICT repeats each part of an index's condition, if the index has one."""
-        needed = [conjuncts(each.operand) for each in unique.computed if each.function == "where"]
-        if not needed or node.predicate is None:
-            return not needed
-        table = self._node.table.alias.name if self._node.table.alias else self._table.label
-        return needed[0] <= conjuncts(condition_of(node.predicate, table, self._labelled))
 
     def _updated(self, node: OnConflict, scope: Scope) -> tree.Node:
         document = self._document(node.assignments, scope.within("UPDATE"))
