@@ -19,6 +19,7 @@ SUBJECTS = (
     "maintenance",
     "recovery",
     "integrations",
+    "applications",
     "peers",
     "soak",
 )

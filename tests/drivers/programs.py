@@ -25,7 +25,9 @@ def needs(found, packages):
 
 
 def environment_of(dsn):
-    names = {"host": "PGHOST", "port": "PGPORT", "user": "PGUSER", "dbname": "PGDATABASE"}
+    names = {"dbname": "PGDATABASE"} | {
+        each: f"PG{each.upper()}" for each in ("host", "port", "user", "password")
+    }
     connection = {names[name]: value for name, value in conninfo_to_dict(dsn).items()}
     return {"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "TZ": "UTC", **connection}
 

@@ -1,30 +1,18 @@
-"""Published applications migrate and work with no option of Stele, and print what they do with PostgreSQL.
+"""Published applications work with no option of Stele, and print and store what they do with PostgreSQL."""
 
-Each folder has a program that drives one application, which is installed by its name. The program takes its
-database from PGHOST and its like, writes files only into its working directory, and prints no generated id.
-"""
-
-import sys
+import re
+from collections import Counter, defaultdict
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import psycopg
 import pytest
 from psycopg.sql import SQL, Identifier
 
-from tests.drivers.programs import environment_of, node_package, run
-from tests.gateway.conftest import database, gateway  # noqa: F401
+from tests.commands import stele
+from tests.drivers.applications.listed import APPLICATIONS, printed, secured_ledger
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(900)]
-
-HERE = Path(__file__).parent
-RUN_TIMEOUT_S = 600
-APPLICATIONS = {
-    "django_contrib": lambda folder: (sys.executable, HERE / "django_contrib" / "main.py"),
-    "vendure": lambda folder: ("node", node_package(HERE / "vendure", folder) / "main.cjs"),
-}
-"""For each application, a function that installs it into a folder and returns its command."""
 
 CATALOGUE = (
     """SELECT table_name, column_name, data_type, character_maximum_length, is_nullable
@@ -34,27 +22,70 @@ CATALOGUE = (
     FROM pg_constraint WHERE connamespace = 'public'::regnamespace""",
     "SELECT tablename, indexname FROM pg_indexes WHERE schemaname = 'public'",
 )
+COLUMNS = (
+    "SELECT table_name, column_name, udt_name FROM information_schema.columns WHERE table_schema = 'public'"
+)
+VARYING_TYPES = ("timestamp", "timestamptz", "uuid")
 
 
-def stored(dsn):
-    """The tables' definitions and their numbers of rows."""
-    with psycopg.connect(dsn, autocommit=True) as connection:
-        found = {row for each in CATALOGUE for row in connection.execute(each)}
-        for (table,) in connection.execute("SELECT tablename FROM pg_tables WHERE schemaname = 'public'"):
-            found.add((table, *connection.execute(SQL("SELECT count(*) FROM {}").format(Identifier(table)))))
-        return found
+def definitions(connection):
+    return {row for each in CATALOGUE for row in connection.execute(each)}
+
+
+def contents(connection, varying):
+    """Each table's rows, as texts. Of a value that differs between runs, only whether it is null."""
+    selected = defaultdict(list)
+    for table, column, kind in sorted(connection.execute(COLUMNS)):
+        varies = kind in VARYING_TYPES or re.fullmatch(varying, f"{table}.{column}")
+        selected[table].append(
+            SQL("{0} IS NULL AS {0}" if varies else "{0}::text").format(Identifier(column))
+        )
+    found = Counter()
+    for table, columns in selected.items():
+        rows = connection.execute(SQL("SELECT {} FROM {}").format(SQL(", ").join(columns), Identifier(table)))
+        names = [each.name for each in rows.description]
+        found.update(f"{table} {dict(zip(names, row, strict=True))}" for row in rows)
+    return found
+
+
+def check_history_and_receipt(ours, theirs, changed, policy):
+    """The most changed row has had other values, ends with PostgreSQL's, and has a receipt for it."""
+    table, column = changed.split(".")
+    names = {"table": Identifier(table), "column": Identifier(column)}
+    history = (
+        "SELECT h.metadata.id, h.data.{column}::text FROM history({table}) h ORDER BY h.metadata.version"
+    )
+    values = defaultdict(list)
+    for key, value in ours.execute(SQL(history).format(**names)):
+        values[key].append(value)
+    key = max(
+        (each for each in values if values[each][-1] is not None), key=lambda each: len({*values[each]})
+    )
+    assert len({*values[key]} - {None}) > 1
+    assert (values[key][-1],) in theirs.execute(SQL("SELECT {column}::text FROM {table}").format(**names))
+
+    [(receipt,)] = ours.execute("SELECT stele_receipt(%s, %s)", (table, key))
+    (saved := policy.with_name("receipt.json")).write_text(receipt)
+    verified = stele("verify", saved, "--policy", policy)
+    assert verified.code == 0, verified.err
+    assert values[key][-1] in verified.out
 
 
 @pytest.mark.parametrize("name", APPLICATIONS)
-def test_an_application_migrates_and_works_as_with_postgres(name, database, postgres, tmp_path):  # noqa: F811
-    command = APPLICATIONS[name](tmp_path)
-
-    def printed(side, dsn):
-        (folder := tmp_path / side).mkdir()
-        return run(*command, cwd=folder, env=environment_of(dsn), timeout_s=RUN_TIMEOUT_S).stdout.splitlines()
-
-    with ThreadPoolExecutor() as pool:
-        wanted, found = pool.map(printed, ("theirs", "ours"), (postgres.dsn, database.dsn))
-    assert wanted
-    assert found == wanted
-    assert stored(database.dsn) == stored(postgres.dsn)
+def test_an_application_migrates_and_works_as_with_postgres(name, postgres, tmp_path):  # noqa: F811
+    install, changed, varying = APPLICATIONS[name]
+    command = install(tmp_path)
+    with secured_ledger(tmp_path / "nodes") as (dsn, policy):
+        with ThreadPoolExecutor() as pool:
+            folders = tmp_path / "theirs", tmp_path / "ours"
+            wanted, found = pool.map(printed, (command, command), folders, (postgres.dsn, dsn))
+        assert wanted
+        assert found == wanted
+        with (
+            psycopg.connect(dsn, autocommit=True) as ours,
+            psycopg.connect(postgres.dsn, autocommit=True) as theirs,
+        ):
+            assert definitions(ours) == definitions(theirs)
+            stored, judged = contents(ours, varying), contents(theirs, varying)
+            assert stored == judged, "\n".join(sorted((stored - judged) + (judged - stored)))
+            check_history_and_receipt(ours, theirs, changed, policy)

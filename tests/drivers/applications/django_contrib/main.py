@@ -4,8 +4,12 @@ The database comes from PGHOST and its like. The program prints what it sees, wi
 """
 
 import io
+import json
 import os
+import sys
 from pathlib import Path
+from statistics import median
+from timeit import repeat, timeit
 
 import django
 from django.conf import settings
@@ -77,10 +81,15 @@ def post(client, page, **fields):
     assert answer.status_code == 302, answer.content
 
 
-def work():
+def logged_in():
     User.objects.create_superuser("root", "root@example.com", PASSWORD)
     client = Client()
     post(client, "login", username="root", password=PASSWORD)
+    return client
+
+
+def work():
+    client = logged_in()
     post(client, "sites/site/add", domain="shop.example.com", name="Shop")
     shop = Site.objects.get(name="Shop").pk
     rights = Permission.objects.filter(content_type__app_label="flatpages").values_list("pk", flat=True)
@@ -140,6 +149,29 @@ def main():
         print(manage("migrate", app, "zero"))
     print(manage("migrate"))
     show_counts("after migrating again")
+    client = logged_in()
+    for name in ("Shop", "The shop"):
+        post(client, "sites/site/1/change", domain="example.com", name=name)
 
 
-main()
+def show_times():
+    seconds = {"migration": timeit(lambda: manage("migrate"), number=1)}
+    client = logged_in()
+    User.objects.bulk_create(User(username=f"user{each}") for each in range(50))
+
+    def get(page):
+        assert client.get(f"/admin/{page}").status_code == 200
+
+    for title, request in {
+        "list of users": lambda: get("auth/user/"),
+        "form of a user": lambda: get("auth/user/1/change/"),
+        "saving a site": lambda: post(client, "sites/site/1/change", domain="example.com", name="Shop"),
+    }.items():
+        seconds[title] = median(repeat(request, number=1, repeat=21))
+    print(json.dumps(seconds))
+
+
+if sys.argv[1:] == ["time"]:
+    show_times()
+else:
+    main()

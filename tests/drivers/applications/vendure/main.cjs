@@ -122,8 +122,29 @@ async function shipAndDelete(admin, order, { facet, products }) {
   await admin("mutation { logout { success } }");
 }
 
+async function secondsOf(work) {
+  const began = performance.now();
+  await work();
+  return (performance.now() - began) / 1000;
+}
+
+async function timePages(admin, shop, { products }) {
+  const seconds = {};
+  for (const [title, request] of Object.entries({
+    "list of products": () => shop("{ products { items { name variants { priceWithTax stockLevel } } } }"),
+    "list of orders": () => admin("{ orders { items { state totalWithTax lines { quantity } } } }"),
+    "adding to an order": () =>
+      shop(`mutation { addItemToOrder(productVariantId: ${products[1].variant}, quantity: 1) ${ORDER} }`),
+  })) {
+    const times = [];
+    while (times.length < 9) times.push(await secondsOf(request));
+    seconds[title] = times.sort((a, b) => a - b)[4];
+  }
+  return seconds;
+}
+
 async function main() {
-  await migrate("first");
+  const migration = await secondsOf(() => migrate("first"));
   await migrate("unchanged");
   const app = await vendure.bootstrap(config);
   await populateInitialData(app, {
@@ -140,7 +161,10 @@ async function main() {
   const url = await app.getUrl();
   const admin = api(`${url}/admin-api`);
   const stocked = await stock(admin);
-  await shipAndDelete(admin, await buy(api(`${url}/shop-api`), stocked.products), stocked);
+  const shop = api(`${url}/shop-api`);
+  const order = await buy(shop, stocked.products);
+  if (process.argv[2] === "time") print(JSON.stringify({ migration, ...(await timePages(admin, shop, stocked)) }));
+  else await shipAndDelete(admin, order, stocked);
   await app.close();
 }
 

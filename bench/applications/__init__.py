@@ -1,0 +1,1 @@
+"""Published applications, beside PostgreSQL."""

@@ -1,0 +1,71 @@
+"""The published applications, and how to run them.
+
+Each folder has a program that drives one application, which is installed by its name. The program takes its
+database from PGHOST and its like, writes files only into its working directory, and prints no generated id.
+With the argument `time`, its last line is a JSON object with the seconds of its migration and of three pages.
+"""
+
+import sys
+from collections.abc import Callable
+from contextlib import contextmanager
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest_stele
+from stele.client import BlockingClient
+from tests.commands import stele
+from tests.drivers.programs import environment_of, node_package, run
+from tests.gateway.conftest import running_gateway
+
+HERE = Path(__file__).parent
+RUN_TIMEOUT_S = 600
+LEDGER = "application"
+
+
+class Application(NamedTuple):
+    install: Callable[[Path], tuple]
+    """Installs the application into a folder, and returns its command."""
+    changed: str
+    """A `table.column` that the program updates in a row that it keeps. The table's key is one column."""
+    varying: str = ""
+    """A pattern for each `table.column` whose values differ between runs, besides times and UUIDs."""
+
+
+APPLICATIONS = {
+    "django_contrib": Application(
+        lambda folder: (sys.executable, HERE / "django_contrib" / "main.py"),
+        changed="django_site.name",
+        varying=r"auth_user\.password|django_session\..*",
+    ),
+    "vendure": Application(
+        lambda folder: ("node", node_package(HERE / "vendure", folder) / "main.cjs"),
+        changed="order.state",
+        varying=r".*\.(token|passwordHash|transactionId)|order\.code",
+    ),
+}
+
+
+def printed(command, folder, dsn):
+    """Run a program in a new folder, and return its lines."""
+    folder.mkdir()
+    return run(*command, cwd=folder, env=environment_of(dsn), timeout_s=RUN_TIMEOUT_S).stdout.splitlines()
+
+
+@contextmanager
+def secured_ledger(folder):
+    """Run three nodes under access control, and a gateway. Yields a DSN with a token, and a policy's file."""
+    folder.mkdir()
+    with (
+        pytest_stele._running_cluster(folder, 3, {"access_control": True}) as nodes,
+        running_gateway(endpoints := ",".join(nodes.endpoints)) as gateway,
+    ):
+        with BlockingClient(nodes.endpoints, token=nodes.token) as admin:
+            admin.create_ledger(LEDGER)
+            token = admin.create_token("owner", datetime.now(UTC) + timedelta(hours=1))
+            admin.add_grant("owner", "admin", ledger=LEDGER)
+        policy = folder / "trust.policy"
+        made = stele("policy", "make", LEDGER, "-o", policy, STELE_ENDPOINTS=endpoints, STELE_TOKEN=token)
+        assert made.code == 0, made.err
+        yield f"postgresql://owner:{token}@{gateway.host}:{gateway.port}/{LEDGER}", policy
+        assert "Traceback" not in gateway.log()
