@@ -15,6 +15,7 @@ from stele.gateway.functions import selection_of
 from stele.gateway.prepared import Batch, Row
 from stele.gateway.session import Command, Session
 from stele.gateway.settings import ISOLATION_LEVELS, spelling
+from stele.gateway.table_locks import lock_tables
 from stele.gateway.transactions import IN_TRANSACTION, NO_TRANSACTION
 from stele.gateway.words import Words
 from stele.query.postgres.quoting import quote_ident
@@ -303,4 +304,5 @@ _PARSERS: dict[str, Callable[[Words], Command]] = {
     "deallocate": _deallocate,
     "close": _close,
     "unlisten": _unlisten,
+    "lock": lock_tables,
 }

@@ -5,7 +5,6 @@ Drivers send such queries when they connect, and migration tools to take advisor
 
 from __future__ import annotations
 
-import asyncio
 import re
 from typing import NamedTuple
 
@@ -221,11 +220,7 @@ async def _locked(session: Session, function: str, keys: list[str | None]) -> st
             session.notify("WARNING", "01000", f"you don't own a lock of type {mode}")
         return "t" if is_done else "f"
     waits, is_of_transaction = "_try_" not in function, "_xact_" in function
-    try:
-        async with asyncio.timeout(session.settings.duration_s("lock_timeout") if waits else None):
-            is_done = await session.locks.acquire(lock, waits=waits, is_of_transaction=is_of_transaction)
-    except TimeoutError:
-        raise Refusal("55P03", "canceling statement due to lock timeout") from None
+    is_done = await session.lock(lock, waits=waits, is_of_transaction=is_of_transaction)
     return "" if waits else "t" if is_done else "f"
 
 

@@ -24,7 +24,7 @@ from stele.gateway.transactions import Transactions
 from stele.rules.keys import key_fields
 from stele.rules.labels import table_labelled
 from stele.wire.ledgers import TableInfo
-from stele.wire.locks import LockRequest, LockState
+from stele.wire.locks import Lock, LockRequest, LockState
 
 _PING_TIMEOUT_S = 2.0
 
@@ -57,6 +57,14 @@ class Session:
     async def _lease_locks(self, asked: LockRequest) -> LockState:
         # Flyway holds its lock in a transaction that is idle while another connection migrates.
         return await self.statements.lease_locks(replace(asked, transaction=self.transactions.open_id))
+
+    async def lock(self, lock: Lock, *, waits: bool, is_of_transaction: bool) -> bool:
+        """Take an advisory lock within `lock_timeout`. Returns whether it is held."""
+        try:
+            async with asyncio.timeout(self.settings.duration_s("lock_timeout") if waits else None):
+                return await self.locks.acquire(lock, waits=waits, is_of_transaction=is_of_transaction)
+        except TimeoutError:
+            raise Refusal("55P03", "canceling statement due to lock timeout") from None
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):
