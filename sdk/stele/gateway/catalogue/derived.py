@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stele.gateway.catalogue.procedures import add_procedures
 from stele.gateway.catalogue.rows import SCHEMAS, Rows
 from stele.gateway.catalogue.system_types import TYPES
 from stele.gateway.catalogue.values import TYPE_SPELLINGS
@@ -16,6 +17,7 @@ def add_derived(rows: Rows) -> None:
     _add_statistics(rows)
     _add_constraint_views(rows)
     _add_sequences(rows)
+    add_procedures(rows)
 
 
 def _add_spellings(rows: Rows) -> None:

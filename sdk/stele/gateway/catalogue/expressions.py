@@ -32,7 +32,6 @@ from stele.gateway.catalogue.values import (
     as_character,
     common_type,
     converted,
-    is_function_and_oid,
     type_named,
     unsupported,
     untyped,
@@ -227,7 +226,7 @@ class Expressions(ABC):
         return f"{key} {'DESC' if node.args.get('desc') else 'ASC'} NULLS {nulls}"
 
     def compared(self, operator: str, left: Value, right: Value) -> str:
-        kind = "regproc" if is_function_and_oid([left, right]) else common_type([left, right])
+        kind = common_type([left, right])
         kind = "oid" if kind in REFERENCES else kind
         return f"{converted(self.rows, left, kind).sql} {operator} {converted(self.rows, right, kind).sql}"
 

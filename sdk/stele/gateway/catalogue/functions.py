@@ -124,6 +124,11 @@ _TEMPLATES = dict.fromkeys(_NOTHING, "NULL") | {
     "quote_ident(text) text": _QUOTE_IDENT,
     "quote_literal(text) text": _QUOTE_LITERAL,
     "replace(text text text) text": "replace({0}, {1}, {2})",
+    "split_part(text text int4) text": (
+        "CASE WHEN {1} = '' OR {2} = 0 THEN error('split_part needs a delimiter and a position') "
+        "WHEN {0} || {1} || {2} IS NOT NULL THEN split_part({0}, {1}, {2}) END"
+    ),
+    "strpos(text text) int4": "strpos({0}, {1})",
     "string_to_array(text text) _text": (
         "CASE WHEN {0} = '' THEN [] WHEN {1} = '' AND {0} IS NOT NULL THEN [{0}] "
         "ELSE string_split({0}, coalesce({1}, '')) END"
@@ -196,6 +201,9 @@ def call(rows: Rows, name: str, arguments: Sequence[Value]) -> Value:
             return _setting(rows, constant_text(rows, name, text), [each.sql for each in rest] == ["true"])
         case "parse_ident", [text]:
             return _parsed_name(constant_text(rows, name, text))
+        case "array_position", [array, item] if element := element_of(array.type):
+            wanted = converted(rows, item, common_type([item, Value("", element)])).sql
+            return Value(f"(list_position({array.sql}, {wanted}) - {int(array.type in VECTORS)})", "int4")
         case "unnest", [array] if element := element_of(array.type):
             return Value(f"unnest({array.sql})", element)
         case "_pg_expandarray", [array] if element := element_of(array.type):

@@ -134,13 +134,11 @@ class Queries(Expressions):
         for place, (name, value) in enumerate(outputs):
             if value.type == UNKNOWN and kinds is not None:
                 outputs[place] = name, converted(self.rows, value, kinds[place] if kinds[place:] else "text")
-        if distinct := node.args.get("distinct"):
-            only(distinct)
+        start = "SELECT DISTINCT" if (distinct := node.args.get("distinct")) else "SELECT"
+        if distinct and (keys := distinct.args.get("on")):
+            start += f" ON ({', '.join(self._key(each, outputs, names) for each in keys.expressions)})"
         columns = _projection([value for _, value in outputs])
-        return (
-            f"SELECT {'DISTINCT ' * bool(distinct)}{columns}{rest}{self._order_by(node, outputs, names)}",
-            outputs,
-        )
+        return f"{start} {columns}{rest}{self._order_by(node, outputs, names)}", outputs
 
     def _outputs(self, node: exp.Expr, names: Names) -> Outputs:
         if isinstance(node, exp.Alias):

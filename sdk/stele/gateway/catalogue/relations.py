@@ -14,6 +14,8 @@ pg_attribute=1249 attrelid:oid attname:name atttypid:oid attstattarget:int4 attl
   atthasmissing attidentity:char attgenerated attisdropped:bool attislocal attinhcount:int4 attcollation:oid
   attacl:_aclitem attoptions:_text attfdwoptions attmissingval:anyarray
 pg_auth_members=1261 roleid:oid member grantor admin_option:bool
+pg_available_extensions=12081 name:name default_version:text installed_version comment
+pg_cast=2605 oid:oid castsource casttarget castfunc castcontext:char castmethod
 pg_class=1259 oid:oid relname:name relnamespace:oid reltype reloftype relowner relam relfilenode reltablespace
   relpages:int4 reltuples:float4 relallvisible:int4 reltoastrelid:oid relhasindex:bool relisshared
   relpersistence:char relkind relnatts:int2 relchecks relhasrules:bool relhastriggers relhassubclass

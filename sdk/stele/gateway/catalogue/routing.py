@@ -42,7 +42,7 @@ _FUNCTIONS = frozenset(
     ]
 )
 _VALUES = frozenset({"current_catalog", "current_role", "current_schema", "current_user", "session_user"})
-_CASTS = frozenset({"regclass", "regtype", "regnamespace"})
+_CASTS = frozenset({"regclass", "regtype", "regnamespace", "regproc", "regprocedure"})
 _CLAUSES = frozenset(
     [
         "where",
@@ -62,7 +62,7 @@ _CLAUSES = frozenset(
 _QUERIES = ("select", "with", "table", "values")
 
 _may_concern = re.compile(
-    r"pg_|information_schema|current_(?:cat|data|role|sch|set|user)|session_user|version\s*\(|reg[ctn]|format_type|_description"
+    r"pg_|information_schema|current_(?:cat|data|role|sch|set|user)|session_user|version\s*\(|reg[cnpt]|format_type|_description"
     r"|parse_ident|_privilege",
     re.IGNORECASE,
 ).search

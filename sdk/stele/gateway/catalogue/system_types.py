@@ -25,10 +25,15 @@ _OF_CATALOGUE = {
     "oidvector": SystemType(30, 1013, "A"),
     "pg_node_tree": SystemType(194, 0, "Z"),
     "aclitem": SystemType(1033, 1034, "U", 12),
+    "regprocedure": SystemType(2202, 2207, "N", 4),
     "regclass": SystemType(2205, 2210, "N", 4),
     "regtype": SystemType(2206, 2211, "N", 4),
+    "cstring": SystemType(2275, 0, "P", -2),
     "anyarray": SystemType(2277, 0, "P"),
+    "void": SystemType(2278, 0, "P", 4),
     "trigger": SystemType(2279, 0, "P", 4),
+    "internal": SystemType(2281, 0, "P", 8),
+    "anyenum": SystemType(3500, 0, "P", 4),
     "regnamespace": SystemType(4089, 4090, "N", 4),
     "regrole": SystemType(4096, 4097, "N", 4),
 }
@@ -38,12 +43,12 @@ TYPES = _OF_CATALOGUE | {
 }
 TYPES |= {f"_{name}": SystemType(each.array_oid, 0, "A") for name, each in TYPES.items() if each.array_oid}
 
-REFERENCES = ("regclass", "regtype", "regnamespace", "regrole")
+REFERENCES = ("regclass", "regtype", "regnamespace", "regrole", "regproc", "regprocedure")
 """OIDs that are written as names."""
 INTEGERS = ("int2", "int4", "int8", "xid", "oid", *REFERENCES)
 """The integer types. The common type of any two is the later one in this tuple."""
 NUMBERS = (*INTEGERS, "float4", "float8")
-STRINGS = ("char", "regproc", "pg_node_tree", "aclitem", "bpchar", "name", "varchar", "text")
+STRINGS = ("char", "pg_node_tree", "aclitem", "bpchar", "name", "varchar", "text")
 VECTORS = {"int2vector": "int2", "oidvector": "oid"}
 """Arrays whose subscripts start at 0."""
 RECORD = "record of "
@@ -52,7 +57,7 @@ NO_FUNCTION = "-"
 """The regproc with the OID 0."""
 
 _WITH_UNDERSCORE = words(
-    "anyarray cidr date inet interval json jsonb numeric pg_node_tree time timestamp timestamptz trigger uuid"
+    "cidr date inet interval json jsonb numeric pg_node_tree time timestamp timestamptz uuid"
 )
 _STORED = (
     {"bool": "BOOLEAN", "int2": "SMALLINT", "int4": "INTEGER", "float4": "FLOAT", "float8": "DOUBLE"}
@@ -68,11 +73,12 @@ def element_of(kind: str) -> str | None:
 
 def input_and_output(kind: str) -> dict[str, str]:
     """The columns of pg_type that say how values are read and written."""
-    prefix = "array_" if kind[0] == "_" else kind + "_" * (kind in _WITH_UNDERSCORE)
+    is_pseudo = kind in TYPES and TYPES[kind].category == "P"
+    prefix = "array_" if kind[0] == "_" else kind + "_" * (is_pseudo or kind in _WITH_UNDERSCORE)
     found = {"typinput": f"{prefix}in", "typoutput": f"{prefix}out"}
-    if kind not in ("aclitem", "trigger"):
+    if kind not in ("aclitem", "anyenum", "internal", "trigger"):
         found |= {"typreceive": f"{prefix}recv", "typsend": f"{prefix}send"}
-    return found | {"typtype": "p" if kind in ("anyarray", "trigger", "unknown") else "b"}
+    return found | {"typtype": "p" if is_pseudo or kind == "unknown" else "b"}
 
 
 def stored_as(kind: str) -> str | None:

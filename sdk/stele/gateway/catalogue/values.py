@@ -12,7 +12,6 @@ from stele.gateway.catalogue.messages import NOT_SUPPORTED, CatalogueError
 from stele.gateway.catalogue.rows import SCHEMAS, Rows
 from stele.gateway.catalogue.system_types import (
     INTEGERS,
-    NO_FUNCTION,
     NUMBERS,
     REFERENCES,
     STRINGS,
@@ -100,9 +99,15 @@ def oid_named(rows: Rows, kind: str, text: str) -> int | None:
     return None
 
 
-def is_function_and_oid(values: Sequence[Value]) -> bool:
-    """Whether the values mix regproc with integers. The catalogue has no OIDs for functions."""
-    return {"oid" if each.type in INTEGERS else each.type for each in values} == {"oid", "regproc"}
+def _function_named(rows: Rows, kind: str, text: str) -> int:
+    """The OID of a regproc or a regprocedure. Raises CatalogueError."""
+    name, opening, rest = text.strip().lower().removeprefix("pg_catalog.").partition("(")
+    types = [format_type(type_named(each) or UNKNOWN) for each in rest.removesuffix(")").split(",")]
+    wanted = f"{name.strip()}({','.join(types)})" if opening else name
+    for each in rows.of["pg_proc"]:
+        if rows.texts[kind, each["oid"], 0] == wanted:
+            return int(each["oid"])
+    raise unsupported(f"the {kind} {text}")
 
 
 def common_type(values: Sequence[Value]) -> str:
@@ -116,8 +121,6 @@ def common_type(values: Sequence[Value]) -> str:
         return "text"
     if all(each in STRINGS for each in kinds):
         return next((each for each in kinds if TYPES[each].category == "S"), "text")
-    if is_function_and_oid(values):
-        raise unsupported("the OID of a function")
     raise CatalogueError("42804", f"the types {' and '.join(kinds)} cannot be matched")
 
 
@@ -144,8 +147,6 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
             value.settle(kind)
         sql = "NULL" if value.text is None else _constant(rows, value.text, kind)
         return Value(f"CAST({sql} AS {stored})", kind, value.text if kind in STRINGS[-3:] else None)
-    if kind == "regproc" and sql in ("(0)", "CAST((0) AS BIGINT)"):
-        return Value(quoted(NO_FUNCTION), kind)
     if source in STRINGS and kind in STRINGS:
         return Value(f"left({sql}, 1)", kind) if explicit and kind == "char" else Value(sql, kind, value.text)
     if explicit and source in REFERENCES and kind in ("name", "varchar", "text"):
@@ -175,6 +176,8 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
     if explicit and (source, kind) == ("oidvector", "_regtype"):
         refusal = "error('an array of types cannot start at the subscript 0')"
         return Value(f"CASE WHEN len({sql}) > 0 THEN {refusal} ELSE {sql} END", kind)
+    if explicit and source in ("_oid", "_regtype") and kind == "oidvector":
+        return Value(sql, kind)
     if explicit and (source, kind) == ("_regtype", "_text"):
         names = ", ".join(f"{each.oid}: {quoted(format_type(name))}" for name, each in TYPES.items())
         name = f"coalesce(MAP {{0: '-', {names}}}[x], x::VARCHAR)"
@@ -198,12 +201,12 @@ def constant_text(rows: Rows, function: str, value: Value) -> str | None:
 
 def _constant(rows: Rows, text: str, kind: str) -> str:
     element, bare = element_of(kind), text.strip()
-    if kind == "regproc":
-        return quoted(NO_FUNCTION if bare == "0" else bare.removeprefix("pg_catalog."))
     if kind in STRINGS:
         return quoted(text[:1] if kind == "char" else text)
     if kind in INTEGERS and re.fullmatch(r"[+-]?[0-9]{1,19}", bare):
         return bare
+    if kind in ("regproc", "regprocedure"):
+        return "0" if bare == "-" else str(_function_named(rows, kind, text))
     if kind in REFERENCES:
         if (oid := oid_named(rows, kind, text)) is not None:
             return str(oid)

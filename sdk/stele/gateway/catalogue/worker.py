@@ -23,7 +23,7 @@ from stele.gateway.catalogue.messages import NOT_SUPPORTED, Answer, CatalogueErr
 from stele.gateway.catalogue.parsing import parsed
 from stele.gateway.catalogue.queries import COLUMNS, Queries
 from stele.gateway.catalogue.rows import Row, Rows
-from stele.gateway.catalogue.system_types import NO_FUNCTION, NUMBERS, TYPES, stored_as
+from stele.gateway.catalogue.system_types import NUMBERS, TYPES, stored_as
 from stele.gateway.catalogue.values import UNKNOWN, quoted, text_form, unsupported
 
 MEMORY_BYTES = 1 << 30
@@ -43,7 +43,7 @@ _CONFIG: dict[str, Any] = {
 }
 _TYPES_BY_OID = {each.oid: name for name, each in TYPES.items()}
 _TEXTS = {"function": "text", "oid": "oid", "number": "int4", "text": "text"}
-_DEFAULTS: Row = {"bool": False, "char": "", "regproc": NO_FUNCTION} | dict.fromkeys(NUMBERS, 0)
+_DEFAULTS: Row = {"bool": False, "char": ""} | dict.fromkeys(NUMBERS, 0)
 
 
 class Database:

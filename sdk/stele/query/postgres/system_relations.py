@@ -6,8 +6,8 @@ from stele.query.values.names import words
 
 _STATISTICS = ("pg_stat_", "pg_statio_")
 _OTHERS = words(
-    "aggregate amop amproc authid available_extension_versions available_extensions backend_memory_contexts "
-    "cast config conversion cursors db_role_setting file_settings group hba_file_rules ident_file_mappings "
+    "aggregate amop amproc authid available_extension_versions backend_memory_contexts "
+    "config conversion cursors db_role_setting file_settings group hba_file_rules ident_file_mappings "
     "init_privs largeobject largeobject_metadata locks operator opfamily parameter_acl partitioned_table "
     "prepared_statements prepared_xacts publication_tables replication_origin replication_origin_status "
     "replication_slots rules seclabel seclabels sequences shadow shdepend shmem_allocations shseclabel "
