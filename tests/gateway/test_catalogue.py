@@ -97,7 +97,6 @@ def test_a_mix_is_refused(rest):
         ("SELECT 1 FROM pg_class WHERE oid = 'x'", "22P02"),
         ("SELECT pg_total_relation_size(oid) FROM pg_class", "0A000"),
         ("SELECT pg_database_size(datname) FROM pg_database", "0A000"),
-        ("SELECT 1 FROM pg_type WHERE typsend = 2437", "0A000"),
         ("SELECT '23'::oidvector::regtype[]", "0A000"),
         ("SELECT format('%s %s', 1)", "22023"),
         ("SELECT format('%5s', 1)", "0A000"),

@@ -53,8 +53,6 @@ VECTORS = {"int2vector": "int2", "oidvector": "oid"}
 """Arrays whose subscripts start at 0."""
 RECORD = "record of "
 """Prefix of type names like "record of int2", for the (element, index) rows of `_pg_expandarray`."""
-NO_FUNCTION = "-"
-"""The regproc with the OID 0."""
 
 _WITH_UNDERSCORE = words(
     "cidr date inet interval json jsonb numeric pg_node_tree time timestamp timestamptz uuid"
