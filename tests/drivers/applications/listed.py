@@ -41,7 +41,7 @@ APPLICATIONS = {
     "vendure": Application(
         lambda folder: ("node", node_package(HERE / "vendure", folder) / "main.cjs"),
         changed="order.state",
-        varying=r".*\.(token|passwordHash|transactionId)|order\.code",
+        varying=r".*\.(token|passwordHash|transactionId)|order\.code|migrations\..*",
     ),
 }
 
