@@ -848,6 +848,7 @@ CLAIM_OPTIONAL = {
     "as_of": str,
     "parameter_types": list,
     "time_zone": str,
+    "interval_style": str,
     "column_types": list,
 }
 

@@ -15,7 +15,7 @@ from stele.query.plan.observed import Observed
 from stele.query.plan.past import Past
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.schema import SchemaChange, Table
-from stele.wire.postgres import DEFAULT_ZONE, LastNumbers, dialect_members
+from stele.wire.postgres import DEFAULT_STYLE, DEFAULT_ZONE, LastNumbers, dialect_members
 
 
 class Postgres(msgspec.Struct, frozen=True):
@@ -23,10 +23,11 @@ class Postgres(msgspec.Struct, frozen=True):
 
     parameter_types: tuple[str | None, ...] = ()
     time_zone: str = DEFAULT_ZONE
+    interval_style: str = DEFAULT_STYLE
 
     def members(self) -> dict[str, Any]:
         """The JSON members that state the dialect and these options in a request or receipt."""
-        return dialect_members(self.parameter_types, self.time_zone)
+        return dialect_members(self.parameter_types, self.time_zone, self.interval_style)
 
 
 class StatementRequest(msgspec.Struct, frozen=True, tag=True):

@@ -45,6 +45,7 @@ def prepare_postgres(
         tables,
         parameter_types=postgres.parameter_types,
         time_zone=postgres.time_zone,
+        interval_style=postgres.interval_style,
         former=former,
     )
     read = {each.name: each.declaration for each in tables if each.name in planned.from_tables}

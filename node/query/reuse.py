@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from node.query.execution import Prepared
-from node.query.messages import Postgres, StatementRequest
+from node.query.messages import StatementRequest
 from stele.query.errors import QueryError
 from stele.query.syntax.tokens import may_read_past
 
@@ -53,7 +53,7 @@ def shared(ask: StatementRequest, length_max: int) -> Shared:
         return Shared(ask)
     if (template := _template_of(ask.statement)) is None:
         return Shared(ask)
-    postgres = Postgres(template.types, postgres.time_zone)
+    postgres = replace(postgres, parameter_types=template.types)
     general = replace(ask, statement=template.text, parameters=[*template.constants], postgres=postgres)
     return Shared(general, template.shown)
 

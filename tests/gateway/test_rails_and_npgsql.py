@@ -39,7 +39,7 @@ def alike(connect, database, postgres):  # noqa: F811
 def test_the_functions_of_types(alike):
     alike(
         *(
-            f"""SELECT typname, {column}, {column}::regprocedure, proname, pronargs, proargtypes, prorettype
+            f"""SELECT typname, {column}, {column}::regprocedure, p.oid, proname, pronargs, proargtypes, prorettype
             FROM pg_type t LEFT JOIN pg_proc p ON p.oid = t.{column} WHERE t.oid IN ({KNOWN}) ORDER BY t.oid"""
             for column in ("typinput", "typoutput", "typreceive", "typsend")
         ),
@@ -60,6 +60,22 @@ def test_an_unknown_function_or_style_is_refused(connect, database):  # noqa: F8
         "SET IntervalStyle = sql_standard",
     ):
         assert outcome(connection, each) == "0A000"
+
+
+def test_intervals_follow_the_style(alike):
+    printing = (
+        f"SELECT i, i::text, 'x' || i, concat(i), to_json(i), ARRAY[i] FROM unnest({INTERVALS}) i",
+        "SELECT interval '36 hours' WHERE 1 = 1",
+        "INSERT INTO spans (note) VALUES (interval '2 days') RETURNING *",
+        "SELECT pg_get_expr(adbin, adrelid) FROM pg_attrdef",
+    )
+    alike(
+        "SET intervalstyle = iso_8601", "CREATE TABLE spans (span interval DEFAULT '1 day 02:00', note text)"
+    )
+    alike(*printing, "SHOW IntervalStyle")
+    alike(printing[0], binary=True)
+    alike("BEGIN", f"DECLARE c CURSOR FOR SELECT i, ARRAY[i] FROM unnest({INTERVALS}) i", "FETCH 2 c")
+    alike("RESET intervalstyle", "FETCH 2 c", "COMMIT", *printing)
 
 
 def test_rails_reads_a_schema(alike):

@@ -39,6 +39,7 @@ from stele.query.syntax.tokens import may_change
 from stele.query.values.parameters import exact_request
 from stele.wire.documents import QueryRows
 from stele.wire.postgres import (
+    DEFAULT_STYLE,
     DEFAULT_ZONE,
     DIALECT,
     NOW_HEADER,
@@ -209,7 +210,8 @@ async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple
     """
     body, canonical = await _parsed(call, bodies, kind)
     call.is_postgres = body.dialect == DIALECT
-    for name in ("types", "strict") if call.is_postgres else ("parameter_types", "time_zone", "numbers"):
+    of_postgres = "parameter_types", "time_zone", "interval_style", "numbers"
+    for name in ("types", "strict") if call.is_postgres else of_postgres:
         if getattr(body, name):
             raise Problem("invalid-field", f"{name} belongs to another dialect", field=name)
     if call.is_postgres and not all(each is None or type(each) is str for each in body.parameters):
@@ -242,9 +244,8 @@ def writes(body: QueryBody) -> bool:
 
 
 def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> StatementRequest:
-    postgres = (
-        Postgres(body.parameter_types, body.time_zone or DEFAULT_ZONE) if body.dialect == DIALECT else None
-    )
+    zone, style = body.time_zone or DEFAULT_ZONE, body.interval_style or DEFAULT_STYLE
+    postgres = Postgres(body.parameter_types, zone, style) if body.dialect == DIALECT else None
     stated = unquote(call.request.headers.get(USER_HEADER, "")).replace("\0", "")
     now_us = None if postgres is None else call.request.headers.get(NOW_HEADER)
     if now_us is not None and not re.fullmatch("[1-9][0-9]{0,15}", now_us):

@@ -486,8 +486,9 @@ class QueryBody(Strict, kw_only=True, frozen=True):
 
     In the `dialect` "postgres", the statement has $1, $2 and so on, and `parameters` are texts or nulls.
     `parameter_types` are names of PostgreSQL's types; the node infers those that are null or left out.
-    `time_zone` is a value of PostgreSQL's setting TimeZone, by default UTC. `numbers` has the session's state
-    for currval and lastval, merged from the `numbers` of earlier responses.
+    `time_zone` is a value of PostgreSQL's setting TimeZone, by default UTC, and `interval_style` is one of
+    IntervalStyle. `numbers` has the session's state for currval and lastval, merged from the `numbers` of
+    earlier responses.
     """
 
     statement: Annotated[str, Meta(min_length=1, max_length=QUERY_SIZE_BYTES_MAX)]
@@ -499,6 +500,7 @@ class QueryBody(Strict, kw_only=True, frozen=True):
     dialect: Literal["partiql", "postgres"] = "partiql"
     parameter_types: tuple[Annotated[str, Meta(max_length=63)] | None, ...] = ()
     time_zone: Annotated[str, Meta(min_length=1, max_length=63)] | UnsetType = UNSET
+    interval_style: Literal["postgres", "iso_8601"] | UnsetType = UNSET
     numbers: SessionNumbers | UnsetType = UNSET
 
 

@@ -1004,6 +1004,7 @@ var AnswerReceipt = struct({
   types: optional(object),
   parameter_types: optional(list(nullable(text))),
   time_zone: optional(text),
+  interval_style: optional(text),
   strict: optional(flag),
   as_of: optional(text),
   read_seq: count,

@@ -23,12 +23,11 @@ from stele.gateway.memory import Account
 from stele.gateway.prepared import Batch, Columns, Declare, Fetch, Portal, Prepared, Row
 from stele.gateway.session import Session
 from stele.gateway.words import Words
-from stele.query.postgres import text_forms, zones
+from stele.query.postgres import interval_styles, text_forms, zones
 from stele.query.postgres.sqlstates import Failed
-from stele.query.postgres.types import TIMESTAMPTZ
+from stele.query.postgres.types import Type
 
 _QUERIES = ("select", "values", "table", "with", "(")
-_ZONED = {"timestamptz": TIMESTAMPTZ, "_timestamptz": TIMESTAMPTZ.array}
 _COUNT_DIGITS_MAX = 18
 _decode = msgspec.msgpack.Decoder(Batch).decode
 
@@ -120,19 +119,20 @@ class Cursors:
             wanted = len(cursor.rows) if fetch.rows_max is None else fetch.rows_max - count
             rows = [cursor.rows.popleft() for _ in range(min(wanted, len(cursor.rows)))]
             count += len(rows)
-            if cursor.sent and cursor.sent.time_zone != (zone := self.session.settings["TimeZone"]):
-                rows = _in_zone(rows, cursor.columns or (), zone)
+            formats = self.session.settings.formats
+            if cursor.sent and (cursor.sent.time_zone, cursor.sent.interval_style) != formats:
+                rows = _rewritten(rows, cursor.columns or (), *formats)
             tag = f"{fetch.verb} {count}" if count == fetch.rows_max or cursor.tag is not None else None
             yield Batch(cursor.columns or (), rows, tag) if fetch.verb == "FETCH" else Batch(tag=tag)
 
 
-def _in_zone(rows: list[Row], columns: Columns, zone: str) -> list[Row]:
-    """The rows with their instants written in another time zone."""
+def _rewritten(rows: list[Row], columns: Columns, zone: str, style: str) -> list[Row]:
+    """The rows with their instants and intervals written under other settings."""
     changed = [list(row) for row in rows]
     for place, column in enumerate(columns):
-        if column.type in _ZONED:
-            with zones.planning_in(zone):
-                read, write = text_forms.reader(_ZONED[column.type]), text_forms.writer(_ZONED[column.type])
+        if (type_ := Type(column.type)).element.name in ("timestamptz", "interval"):
+            with zones.planning_in(zone), interval_styles.planning_in(style):
+                read, write = text_forms.reader(type_), text_forms.writer(type_)
             try:
                 for row in changed:
                     row[place] = None if (text := row[place]) is None else write(read(text))

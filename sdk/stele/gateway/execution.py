@@ -172,7 +172,7 @@ class Executor:
         if not search_path.sees_public(self._settings["search_path"]):
             node = None if prepared.kind is Kind.DEFINITION else _syntax(prepared)
             search_path.check_qualified(prepared.text, node, prepared.offset)
-        return Statement(prepared.text, parameters, _type_names(prepared), self._settings["TimeZone"])
+        return Statement(prepared.text, parameters, _type_names(prepared), *self._settings.formats)
 
     async def _run(self, portal: Portal, *, is_last: bool) -> AsyncGenerator[Batch, None]:
         prepared, transactions = portal.statement, self._transactions

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from stele.gateway.errors import INVALID_VALUE, LIMIT_EXCEEDED, NOT_SUPPORTED, Refusal
 from stele.gateway.limits import SETTING_SIZE_BYTES_MAX, SETTINGS_MAX
 from stele.gateway.search_path import schemas_of
+from stele.query.postgres import interval_styles
 from stele.query.postgres.session import SERVER_VERSION
 from stele.query.postgres.sqlstates import Invalid
 from stele.query.postgres.zones import zone_name
@@ -120,7 +121,7 @@ _KNOWN = {
     "idle_in_transaction_session_timeout": _Setting("0", _duration),
     "in_hot_standby": _Setting("off"),
     "integer_datetimes": _Setting("on"),
-    "IntervalStyle": _Setting("postgres", _one_of("postgres")),
+    "IntervalStyle": _Setting("postgres", _one_of(*interval_styles.WRITERS)),
     "is_superuser": _Setting("off"),
     "jit": _Setting("off", boolean),
     "lc_collate": _Setting("C"),
@@ -178,6 +179,11 @@ class Settings:
     @property
     def commits_in_parts(self) -> bool:
         return self[COMMIT_IN_PARTS] == "on"
+
+    @property
+    def formats(self) -> tuple[str, str]:
+        """The time zone and the style of intervals, which decide how nodes print values."""
+        return self["TimeZone"], self["IntervalStyle"]
 
     def duration_s(self, name: str) -> float | None:
         """The value of a timeout setting in seconds, or None for no limit."""

@@ -175,7 +175,7 @@ class Transactions:
             self._statements.now_us = int(str(now_us))
 
     async def describe(self, statement: Statement) -> Description:
-        text, _, parameter_types, time_zone = statement
+        text, _, parameter_types, time_zone, _ = statement
         source = self.of_ledger() if self.has_defined else self._statements
         return await source.describe(text, parameter_types, time_zone=time_zone)
 

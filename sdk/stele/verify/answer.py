@@ -46,7 +46,7 @@ class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_
 
     `sealed_at` is the time of the last block that the checkpoint in `proof` covers. `types` gives the types
     of `parameters`. The dialect "postgres" has `parameter_types` and `column_types` instead, and its rows are
-    arrays of texts. Its `time_zone` is omitted for UTC.
+    arrays of texts. Its `time_zone` is omitted for UTC, and its `interval_style` for "postgres".
     """
 
     receipt: Literal[3]
@@ -59,6 +59,7 @@ class AnswerReceipt(msgspec.Struct, forbid_unknown_fields=True, frozen=True, kw_
     types: dict[str, Any] | None = None
     parameter_types: list[str | None] | None = None
     time_zone: str | None = None
+    interval_style: str | None = None
     strict: bool = False
     as_of: str | None = None
     read_seq: Count

@@ -11,6 +11,8 @@ DIALECT: Final = "postgres"
 
 DEFAULT_ZONE: Final = "UTC"
 """The default `time_zone`. Requests and receipts omit it, as older nodes and verifiers reject that field."""
+DEFAULT_STYLE: Final = "postgres"
+"""The default `interval_style`, which is omitted likewise."""
 
 USER_HEADER: Final = "Stele-User"
 """The HTTP header with an unauthenticated client's percent-encoded `current_user`."""
@@ -77,11 +79,14 @@ class TextRows(Response, frozen=True):
     numbers: Omitted[LastNumbers | None] = None
 
 
-def dialect_members(parameter_types: Sequence[str | None], time_zone: str) -> dict[str, Any]:
-    """The JSON fields that give a statement's dialect, parameter types and zone in a request or receipt."""
+def dialect_members(
+    parameter_types: Sequence[str | None], time_zone: str, interval_style: str
+) -> dict[str, Any]:
+    """The JSON fields that give a statement's dialect and its options in a request or receipt."""
     types = {"parameter_types": [*parameter_types]} if parameter_types else {}
     zone = {} if time_zone == DEFAULT_ZONE else {"time_zone": time_zone}
-    return {"dialect": DIALECT, **types, **zone}
+    style = {} if interval_style == DEFAULT_STYLE else {"interval_style": interval_style}
+    return {"dialect": DIALECT, **types, **zone, **style}
 
 
 def command_tag(command: str, rows: int) -> str:

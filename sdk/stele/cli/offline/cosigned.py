@@ -62,7 +62,7 @@ def cosigned_item(text: bytes, policy: TrustPolicy) -> dict[str, Any]:
     is_later = receipt.as_of is not None and receipt.as_of > receipt.sealed_at
     optional: dict[str, object] = {"types": receipt.types, "strict": receipt.strict, "as_of": receipt.as_of}
     optional |= {"proved_until": is_later and receipt.sealed_at, "parameter_types": receipt.parameter_types}
-    optional |= {"time_zone": receipt.time_zone}
+    optional |= {"time_zone": receipt.time_zone, "interval_style": receipt.interval_style}
     optional |= {"columns": receipt.column_types and receipt.columns}  # Such rows are arrays.
     return {
         "result": "verified",

@@ -18,7 +18,16 @@ from stele.verify.policy import TrustPolicy
 from stele.verify.receipt import parse_receipt
 from stele.verify.statement_proof import parts_of
 
-_QUESTION = ("statement", "parameters", "types", "dialect", "strict", "parameter_types", "time_zone")
+_QUESTION = (
+    "statement",
+    "parameters",
+    "types",
+    "dialect",
+    "strict",
+    "parameter_types",
+    "time_zone",
+    "interval_style",
+)
 
 
 def series_item(

@@ -29,7 +29,7 @@ from stele.verify.limits import ANSWER_RECEIPT_SIZE_BYTES_MAX
 from stele.wire.members import Response
 from stele.wire.query_time import extra_wait_s
 
-_OPTIONAL = ("types", "strict", "parameter_types", "time_zone")
+_OPTIONAL = ("types", "strict", "parameter_types", "time_zone", "interval_style")
 _VERIFIED_IN_LOOP_SIZE_BYTES_MAX = 1 << 20
 
 

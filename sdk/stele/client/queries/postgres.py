@@ -44,6 +44,7 @@ from stele.verify.entry import Moment
 from stele.wire.ledgers import TableInfo, TableList
 from stele.wire.locks import ATTEMPT_S, LockAnswer, LockRequest, LockState
 from stele.wire.postgres import (
+    DEFAULT_STYLE,
     DEFAULT_ZONE,
     NOW_HEADER,
     OUTCOME_UNKNOWN,
@@ -67,6 +68,7 @@ class Statement(NamedTuple):
     parameters: Sequence[str | None] = ()
     parameter_types: Sequence[str | None] = ()
     time_zone: str = DEFAULT_ZONE
+    interval_style: str = DEFAULT_STYLE
 
     @property
     def writes(self) -> bool:
@@ -76,7 +78,7 @@ class Statement(NamedTuple):
     def members(self) -> dict[str, Any]:
         """The members of a request's body."""
         members = {"statement": self.text, "parameters": [*self.parameters]}
-        return members | dialect_members(self.parameter_types, self.time_zone)
+        return members | dialect_members(self.parameter_types, self.time_zone, self.interval_style)
 
 
 class Part(NamedTuple):

@@ -25,6 +25,7 @@ from stele.gateway.catalogue.queries import COLUMNS, Queries
 from stele.gateway.catalogue.rows import Row, Rows
 from stele.gateway.catalogue.system_types import NUMBERS, TYPES, stored_as
 from stele.gateway.catalogue.values import UNKNOWN, quoted, text_form, unsupported
+from stele.query.postgres import interval_styles
 
 MEMORY_BYTES = 1 << 30
 """The memory limit of the process. DuckDB's own limit does not cover all that it allocates."""
@@ -146,10 +147,11 @@ class Worker:
 
     def reply(self, request: Request) -> Reply:
         try:
-            if self._database is None:
-                self._database = Database(Rows(request.contents))
-            elif self._database.rows.contents != request.contents:
-                self._database.show(Rows(request.contents))
+            with interval_styles.planning_in(request.contents.settings.get("IntervalStyle", "postgres")):
+                if self._database is None:
+                    self._database = Database(Rows(request.contents))
+                elif self._database.rows.contents != request.contents:
+                    self._database.show(Rows(request.contents))
             return Reply(self._database.answer(request))
         except CatalogueError as error:
             return Reply(None, error.sqlstate, error.message, error.is_unparsable)

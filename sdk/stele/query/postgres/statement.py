@@ -19,7 +19,7 @@ from stele.query.plan.explain import Steps
 from stele.query.plan.past import Past, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
-from stele.query.postgres import syntax, text_forms, volatile, zones
+from stele.query.postgres import interval_styles, syntax, text_forms, volatile, zones
 from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.conversions import conversion
 from stele.query.postgres.definitions import definition
@@ -102,6 +102,7 @@ def plan(
     *,
     parameter_types: Sequence[str | None] = (),
     time_zone: str = "UTC",
+    interval_style: str = "postgres",
     former: Mapping[str, TableEntry | None] | None = None,
 ) -> PostgresPlan:
     """Plan a statement in PostgreSQL's dialect.
@@ -109,7 +110,7 @@ def plan(
     A None in `parameter_types` is inferred. `former` has the entries of the `past_sources`.
     """
     analyzer = QueryAnalyzer(text, parameter_types, tables, former or {})
-    with zones.planning_in(time_zone):
+    with zones.planning_in(time_zone), interval_styles.planning_in(interval_style):
         return _plan(analyzer, {each.name: each.readable_indexes for each in tables})
 
 

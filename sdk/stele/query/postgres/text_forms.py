@@ -13,6 +13,7 @@ from stele.query.postgres import (
     bytea,
     day_times,
     floats,
+    interval_styles,
     intervals,
     json_texts,
     jsonb,
@@ -89,7 +90,6 @@ _WRITERS: dict[str, Callable[[Value], str]] = {
     **{name: partial(floats.write, name) for name in FLOATS},
     "bool": lambda value: "t" if value else "f",
     "numeric": decimal_text,
-    "interval": intervals.write,
     "jsonb": jsonb.write,
     "money": lambda value: f"{'-' * (value < 0)}${value.copy_abs():,.2f}",
 }
@@ -129,6 +129,8 @@ def writer(type_: Type) -> Callable[[Value], str | None]:
         write = partial(_write_array, writer(type_.element))
     elif type_.name in _TIMES:
         write = partial(times.write, type_.name, zones.session())
+    elif type_.name == "interval":
+        write = interval_styles.writer()
     elif type_.name != "bpchar":
         write = _WRITERS[type_.name]
     elif type_.arguments:

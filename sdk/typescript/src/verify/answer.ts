@@ -22,7 +22,7 @@ const Proof = struct({ checkpoint: text, signatures: text });
 /**
  * The answer as of block `read_seq`, whose time is `at`. `types` belong to the parameters.
  * The dialect "postgres" has `parameter_types` and `column_types` instead, and its rows are arrays of texts.
- * Its `time_zone` is omitted for UTC.
+ * Its `time_zone` is omitted for UTC, and its `interval_style` for "postgres".
  */
 export type AnswerReceipt = ReturnType<typeof AnswerReceipt>;
 const AnswerReceipt = struct({
@@ -36,6 +36,7 @@ const AnswerReceipt = struct({
   types: optional(object),
   parameter_types: optional(list(nullable(text))),
   time_zone: optional(text),
+  interval_style: optional(text),
   strict: optional(flag),
   as_of: optional(text),
   read_seq: count,
