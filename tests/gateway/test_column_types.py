@@ -7,6 +7,7 @@ from decimal import Decimal
 import psycopg
 import pytest
 
+from stele.cli.schema.printing import script_of
 from stele.client import SteleError
 from tests.gateway.test_initial_values import ledger, outcome, sql  # noqa: F401
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
@@ -152,7 +153,7 @@ def test_a_long_numeric_is_refused_rather_than_rounded(sql):
     assert "scan" not in str(sql("EXPLAIN SELECT v FROM t WHERE v = 1").fetchall()).lower()
 
 
-EVERY = "a time(3), b interval, c inet PRIMARY KEY, d cidr[], e numeric(65,30)"
+EVERY = "a time(3), b interval, u interval UNIQUE, c inet PRIMARY KEY, d cidr[], e numeric(65,30)"
 
 
 @pytest.mark.parametrize("form", ["text", "binary"])
@@ -161,8 +162,10 @@ def test_copy(sql, postgres, form):
         cursors = judge.cursor(), sql("SELECT 1")
         for each in cursors:
             each.execute(f"CREATE TABLE t ({EVERY})")
-        judge.execute("INSERT INTO t VALUES ('24:00', '-1 mon 2:00', '10.0.0.1/8', '{::/0,9.0.0.1}', -1.5)")
-        judge.execute("INSERT INTO t VALUES ('1:2:3.4', '0', '::ffff:1.2.3.4', '{}', 0)")
+        judge.execute(
+            "INSERT INTO t VALUES ('24:00', '-1 mon 2:00', NULL, '10.0.0.1/8', '{::/0,9.0.0.1}', -1.5)"
+        )
+        judge.execute("INSERT INTO t VALUES ('1:2:3.4', '0', NULL, '::ffff:1.2.3.4', '{}', 0)")
 
         def dumped(cursor):
             with cursor.copy(f"COPY (SELECT * FROM t ORDER BY c) TO STDOUT (FORMAT {form})") as copy:
@@ -172,3 +175,58 @@ def test_copy(sql, postgres, form):
     with cursors[1].copy(f"COPY t FROM STDIN (FORMAT {form})") as copy:
         copy.write(content)
     assert dumped(cursors[1]) == content
+
+
+def test_the_definition_keeps_its_types(sql, ledger):
+    notices = []
+    sql(f"CREATE TABLE t ({EVERY})").connection.add_notice_handler(lambda each: notices.append(each.severity))
+    sql(f"CREATE TABLE IF NOT EXISTS t ({EVERY})")
+    assert "WARNING" not in notices
+    sql(f"CREATE TABLE IF NOT EXISTS t ({EVERY.replace('b interval', 'b text')})")
+    assert "WARNING" in notices
+    before = ledger.table("t")
+    _, *statements = script_of([before])
+    sql("DROP TABLE t")
+    sql("".join(statements))
+    assert (ledger.table("t").declaration, ledger.table("t").sql.columns) == (
+        before.declaration,
+        before.sql.columns,
+    )
+    with pytest.raises(SteleError, match="must stay STRING"):
+        ledger.query("ALTER TABLE t ALTER b TYPE INT")
+    sql("ALTER TABLE t ALTER b TYPE int USING NULL")
+    ledger.put("t", "::1", {"b": 1, "c": "::1"})
+
+
+def test_equal_intervals_do_not_get_around_a_unique_index(judged, sql, ledger):
+    judged(
+        "CREATE TABLE t (id int PRIMARY KEY, v interval UNIQUE, w interval, s text UNIQUE, a interval[])",
+        "INSERT INTO t VALUES (1, '1 day', '1 mon', 'P1D'), (2, NULL, '30 days', 'PT24H')",
+        "INSERT INTO t VALUES (3, '0')",
+        "INSERT INTO t VALUES (4, '24 hours')",
+        "INSERT INTO t VALUES (4, '2 days'), (5, '48 hours')",
+        "UPDATE t SET v = '-1 day 24 hours' WHERE id = 2",
+        "INSERT INTO t VALUES (4, '24:00') ON CONFLICT (v) DO UPDATE SET v = excluded.v RETURNING *",
+        "SELECT id FROM t WHERE v = '1 day'",
+        "ALTER TABLE t ADD UNIQUE (w)",
+        "CREATE UNIQUE INDEX pair ON t (id, w DESC)",
+        "ALTER TABLE t RENAME v TO u",
+        "SELECT indexdef FROM pg_indexes WHERE tablename = 't' ORDER BY 1",
+        "SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint WHERE conname LIKE 't_%' ORDER BY 1",
+    )
+    with pytest.raises(SteleError, match="t_v_key"):
+        ledger.put("t", "4", {"id": 4, "v": "P1D"})
+    for each in ("CREATE UNIQUE INDEX ON t (W)", "CREATE UNIQUE INDEX ON t (a)"):
+        with pytest.raises(SteleError, match="equal intervals"):
+            ledger.query(each)
+    sql("DELETE FROM t WHERE id = 2")
+    for each in (
+        "ALTER TABLE t ALTER s TYPE interval USING s::interval",
+        "CREATE TABLE k (v interval PRIMARY KEY)",
+    ):
+        with pytest.raises(psycopg.Error, match="interval"):
+            sql(each)
+    sql("ALTER TABLE t DROP CONSTRAINT t_s_key")
+    sql("ALTER TABLE t ALTER s TYPE interval USING s::interval")
+    sql("ALTER TABLE t ADD UNIQUE (s)")
+    assert outcome(sql, "INSERT INTO t (id, s) VALUES (9, '24:00')") == "23505"

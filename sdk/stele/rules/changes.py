@@ -11,13 +11,14 @@ from stele.format.hold import Hold, check_recorded, release_key
 from stele.format.names import is_id_of, make_table_id
 from stele.format.signed_write import ApprovalRule, disagreeing
 from stele.rules.computed_fields import input_fields
-from stele.rules.declaration import Declaration, field_named, quoted
+from stele.rules.declaration import Declaration, field_named, folded, quoted
 from stele.rules.documents import rules_of
 from stele.rules.errors import ApprovalsMissing, RuleBroken, Waiver
 from stele.rules.holds import is_concealed, is_replaced, open_hold, replaced_id
-from stele.rules.index_layout import IndexInvalid, layout_of
+from stele.rules.index_layout import IndexInvalid, layout_of, parse_field
 from stele.rules.initial_values import check_initials, initial_values
 from stele.rules.provable import check_redeclared, provable_of
+from stele.rules.sql import NO_SQL
 from stele.rules.sql_fields import check_sql_types
 from stele.rules.system import system_kind
 from stele.rules.table import IndexDefinition, Table, TableEntry
@@ -277,6 +278,11 @@ def _check_indexes(old: TableEntry, new: TableEntry, seq: int) -> None:
             raise RuleBroken("rule-refused", fact, "drop the index first")
     for index in created:
         _computed(index, new)
+    intervals = {folded(each.name) for each in (new.sql or NO_SQL).columns if each.type == "interval"}
+    for index in new.indexes if intervals else ():
+        if index.unique and intervals & {folded(parse_field(each)[0]) for each in index.fields}:
+            fact = f"unique index {index.name!r} would take equal intervals, like P1D and PT24H, as different"
+            raise RuleBroken("rule-refused", fact, "create it in PostgreSQL's dialect, on an interval column")
     _check_provable(new)
 
 

@@ -82,3 +82,9 @@ def interval_parts(text: str) -> tuple[int, int, int] | None:
     time_us = (hours * 60 + minutes) * 60_000_000 + int(seconds + fraction.ljust(6, "0"))
     is_in_range = max(abs(months), abs(days)) < 1 << 31 and abs(time_us) < 1 << 63
     return (months, days, time_us) if is_in_range else None
+
+
+def interval_length(text: str) -> str | None:
+    """The microseconds of a stored interval, as a text. Intervals of one length are equal."""
+    parts = interval_parts(text)
+    return None if parts is None else str((parts[0] * 30 + parts[1]) * 86_400_000_000 + parts[2])

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
 
+from stele.rules.column_types import interval_length
 from stele.rules.conditions import compiled, terms_of
 from stele.rules.declaration import Declaration, Field, field_named, quoted
 from stele.rules.errors import RuleBroken
@@ -18,7 +19,7 @@ from stele.rules.letter_case import lower, upper
 from stele.rules.sql import Computed, Sql
 from stele.rules.values import Unfit, stored_value
 
-CASES = {"lower": lower, "upper": upper}
+_OF_TEXTS = {"lower": lower, "upper": upper, "length": interval_length}
 
 Compute = Callable[[Callable[[tuple[str, ...]], Any]], Any]
 """Derives a field's value. It takes the function that reads a path in the document."""
@@ -39,7 +40,7 @@ def input_fields(computed: Computed, declaration: Declaration | None) -> list[Fi
     fields = {each.name: each for each in (declaration or Declaration()).fields}
     found = [fields.get(each) for each in inputs_of([computed])]
     is_text = computed.operand.op == "field" and [each and each.type for each in found] == ["STRING"]
-    if None in found or (computed.function in CASES and not is_text):
+    if None in found or (computed.function in _OF_TEXTS and not is_text):
         fact = f"the indexed field {quoted(computed.name)} needs its columns, with their types"
         raise RuleBroken("rule-refused", fact, "drop the index first")
     if field_named([*fields.values()], computed.name):
@@ -51,7 +52,7 @@ def input_fields(computed: Computed, declaration: Declaration | None) -> list[Fi
 def computing(computed: Computed, declaration: Declaration | None) -> Compute:
     """Compile a computed field. Raises RuleBroken."""
     fields = input_fields(computed, declaration)
-    if change := CASES.get(computed.function):
+    if change := _OF_TEXTS.get(computed.function):
         return lambda value_at: change(text) if type(text := value_at((fields[0].name,))) is str else None
     test = compiled(computed.operand, fields)
     return lambda value_at: (

@@ -289,6 +289,8 @@ def _key_fields(declaration: Declaration, paths: Sequence[tuple[str, ...]], what
             raise DeclarationInvalid(f"field {shown} of the {what} cannot have the type {passed[-1].type}")
         if passed[-1].subtype == "numeric":  # 1.0 and 1.00 would be different keys.
             raise DeclarationInvalid(f"field {shown} of the {what} needs a precision and a scale")
+        if passed[-1].sql_type == "interval":  # So would P1D and PT24H.
+            raise DeclarationInvalid(f"field {shown} of the {what} cannot be an interval")
         if len(paths) > 1 and len(passed) > len(path):
             raise DeclarationInvalid(f"the {what} has several fields, so {shown} cannot be in an array")
         found.append(passed[-1])

@@ -36,7 +36,7 @@ class Computed(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A field of an index that is derived from columns (stele.rules.computed_fields)."""
 
     name: str
-    function: Literal["lower", "upper", "where"]
+    function: Literal["lower", "upper", "length", "where"]
     operand: Condition
 
 
@@ -105,6 +105,11 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
     def computed(self) -> dict[str, Computed]:
         """The computed fields of all indexes, by name."""
         return {each.name: each for index in self.indexes for each in index.computed}
+
+    def shown_path(self, path: tuple[str, ...]) -> tuple[str, ...]:
+        """An indexed path as the dialect shows it: the length of an interval stands for its column."""
+        found = self.computed.get(path[0])
+        return found.operand.path if found and found.function == "length" else path
 
     def column(self, name: str) -> SqlColumn:
         return next((each for each in self.columns if each.name == name), None) or SqlColumn(name)

@@ -8,7 +8,7 @@ from msgspec.structs import asdict, replace
 
 from stele.rules.column_types import plain_field
 from stele.rules.declaration import Declaration, Field, quoted, type_text
-from stele.rules.documents import DECLARATIONS_CACHED
+from stele.rules.documents import DECLARATIONS_CACHED, rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.sql import NO_SQL, Sql
 
@@ -58,3 +58,4 @@ def check_sql_types(declaration: Declaration | None, sql: Sql | None) -> None:
         if found is None or found.mirrors or replace(found, name="", not_null=False, default="") != wanted:
             fact = f"column {quoted(each.name)} has the type {each.type}, so it must stay {type_text(wanted)}"
             raise RuleBroken("rule-refused", fact, "change its type in PostgreSQL's dialect")
+        rules_of(with_sql_types(declaration or Declaration(), sql))

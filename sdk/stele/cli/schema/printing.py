@@ -163,7 +163,7 @@ def _indexes(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
         if index.state == "failed":
             continue
         if index.unique and not index.provable and index.name in unique_names(declared):
-            columns = _listed(path_of(each)[0] for each in index.fields)
+            columns = _listed((table.sql or Sql()).shown_path(path_of(each))[0] for each in index.fields)
             yield _alter(table, True, f"ADD CONSTRAINT {quote_ident(index.name)} UNIQUE ({columns})")
         elif table.sql is not None and table.sql.index(index.name).computed:
             yield True, _computed_index(table, table.sql, index)
@@ -173,7 +173,7 @@ def _indexes(table: TableInfo, declared: Declaration) -> Iterator[_Text]:
 
 def _computed_index(table: TableInfo, sql: Sql, index: IndexInfo) -> str:
     parts, where, fields = [], "", (table.declaration or Declaration()).fields
-    for name in (path_of(each)[0] for each in index.fields):
+    for name in (sql.shown_path(path_of(each))[0] for each in index.fields):
         computed = sql.computed.get(name)
         text = condition_text(computed.operand, fields, quote_ident) if computed else quote_ident(name)
         if computed and computed.function == "where":

@@ -299,7 +299,7 @@ class Rows:
         declaration = table.info.declaration
         if declaration is None or not declaration.fields:
             paths = paths if oid == table.key_oid else [("data", *each) for each in paths]
-        computed, where = table.sql.computed, ["", ""]
+        paths, computed, where = [*map(table.sql.shown_path, paths)], table.sql.computed, ["", ""]
         if (last := computed.get(paths[-1][0])) and last.function == "where":
             paths, where = paths[:-1], self._condition_texts(table, last.operand)
         numbers = table.numbers([each[0] if len(each) == 1 else "" for each in paths])
@@ -350,7 +350,7 @@ class Rows:
             self._add_constraint(table, name, "p", text, table.key, conindid=table.key_oid)
         for index in table.info.indexes:
             if index.unique and index.name in unique_names(declaration):
-                names = [parse_field(each)[0] for each in index.fields]
+                names = [table.sql.shown_path(parse_field(each))[0] for each in index.fields]
                 oid = self.relations["public", index.name]
                 self._add_constraint(table, index.name, "u", f"({_listed(names)})", names, conindid=oid)
         for check in declaration.checks:

@@ -68,10 +68,11 @@ class Unique(NamedTuple):
     @property
     def elements(self) -> list[tuple[str, str | None]]:
         """The column and function of each field, without the condition of a partial index."""
-        computed = {each.name: each for each in self.computed}
+        computed = {each.name: each for each in self.computed if each.function != "length"}
+        columns = [self.owner.sql.shown_path((each,))[0] if self.owner else each for each in self.columns]
         return [
             (computed[each].operand.path[0], computed[each].function) if each in computed else (each, None)
-            for each in self.columns
+            for each in columns
             if each not in computed or computed[each].function != "where"
         ]
 
@@ -83,7 +84,7 @@ class Unique(NamedTuple):
             for (column, function), value in zip(self.elements, self.values_in(document), strict=False):
                 name, type_ = quote_ident(table.sql.column_label(column)), of_field(fields[column])
                 names.append(f"{function}({name}{'::text' * (type_.name != 'text')})" if function else name)
-                texts.append(text_forms.writer(type_)(value))
+                texts.append(text_forms.writer(type_)(value if function else document.get(column)))
             duplicate = f"Key ({', '.join(names)})=({', '.join(map(str, texts))}) already exists."
         label = table.sql.index_label(self.name)
         message = f'duplicate key value violates unique constraint "{label}"'

@@ -502,7 +502,10 @@ class DefinitionParser(IdentityParser):
         found: dict[str, tuple[list[tuple[str, ...]], bool]] = {
             key_name(table.name, draft.declared): ([(each,) for each in draft.declared.primary_key], True)
         }
-        found |= {each.name: ([*map(path_of, each.fields)], each.unique) for each in table.indexes}
+        found |= {
+            each.name: ([table.sql.shown_path(path_of(one)) for one in each.fields], each.unique)
+            for each in table.indexes
+        }
         found = {table.sql.index_label(each): value for each, value in found.items()}
         stored = {label: each.name for label, each in draft.columns.items()}
         if found.get(name) != ([(stored.get(each),) for each in columns], is_unique):

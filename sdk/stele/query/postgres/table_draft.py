@@ -216,11 +216,6 @@ class TableDraft:
             raise Invalid("42704", message, columns[0].at)
         return names
 
-    def _check_spelled_once(self, columns: Sequence[Identifier]) -> None:
-        """Refuse a key that would take equal values, such as '1 day' and '24 hours', for different ones."""
-        if any(of_field(self.column(each)).element.name == "interval" for each in columns):
-            raise unsupported("an interval in a key or unique index", columns[0].at)
-
     # Constraints and indexes.
 
     def _free_name(self, columns: Iterable[str], suffix: str, taken: Collection[str]) -> str:
@@ -254,7 +249,6 @@ class TableDraft:
             message = f'multiple primary keys for table "{self.label}" are not allowed'
             raise Invalid("42P16", message, columns[0].at)
         self.change(primary_key=self._listed(columns))
-        self._check_spelled_once(columns)
         for each in columns:
             self.change_column(each, replace(self.column(each), not_null=True))
         if name is not None and name.text in self._relations:
@@ -334,8 +328,6 @@ class TableDraft:
         self._listed([each.column for each in elements if not each.function])
         if name is not None and name.text in self._relations:
             raise exists(name)
-        if unique:
-            self._check_spelled_once([each.column for each in elements])
         suffix = "key" if is_constraint else "idx"
         words = [each.function or each.column.text for each in elements]
         label = self._free_name(words, suffix, self._relations) if name is None else name.text
@@ -348,15 +340,20 @@ class TableDraft:
         names = []
         for column, function, _ in elements:
             field = Condition("field", path=(stored := self.column(column).name,))
-            names.append(self._compute(text, function, stored, field) if function else stored)
+            key = "length" if unique and self.column_type(column) == "interval" else function
+            names.append(self._compute(text, key, stored, field) if key else stored)
         if where is not None:
             names.append(self._compute(text, "where", text, condition_of(where, self.label, self.columns)))
         if is_constraint:
-            self._unique[text] = names[0]
+            self._unique[text] = self.column(elements[0].column).name
         self._created.append(CreateIndex(self.table.name, text, tuple(map(quoted, names)), unique))
 
     def _compute(
-        self, index: str, function: Literal["lower", "upper", "where"], subject: str, operand: Condition
+        self,
+        index: str,
+        function: Literal["lower", "upper", "length", "where"],
+        subject: str,
+        operand: Condition,
     ) -> str:
         """Give an index a computed field, and return the field's name."""
         taken = [*self.table.sql.computed, *self.sql.computed, *(each.name for each in self.declared.fields)]
