@@ -74,6 +74,14 @@ def integer_remainder(left: int, right: int) -> int:
     return left - right * truncated_quotient(left, right)
 
 
+def shifted(name: str, shift: Callable[[int, int], int], value: int, count: int) -> int:
+    """Shift an integer of the type `name`. Bits that leave it are lost."""
+    if not 0 <= count < BITS[name]:  # PostgreSQL's result depends on the processor.
+        raise unsupported_value(f"shifting {Type(name)} by {count} bits")
+    bound = 1 << BITS[name] - 1
+    return (shift(value, count) + bound) % (2 * bound) - bound
+
+
 def scale_of(value: Decimal) -> int:
     return max(0, -cast("int", value.as_tuple().exponent))
 

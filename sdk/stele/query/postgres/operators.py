@@ -6,7 +6,26 @@ from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial, reduce
 from itertools import product
-from operator import add, and_, eq, ge, gt, invert, le, lt, mul, ne, neg, not_, or_, sub, truediv, xor
+from operator import (
+    add,
+    and_,
+    eq,
+    ge,
+    gt,
+    invert,
+    le,
+    lshift,
+    lt,
+    mul,
+    ne,
+    neg,
+    not_,
+    or_,
+    rshift,
+    sub,
+    truediv,
+    xor,
+)
 
 from stele.query.postgres import (
     addresses,
@@ -115,6 +134,8 @@ def _of_numbers() -> Iterator[tuple[str, str, Callable[..., Value] | None]]:
             yield name, f"{each} {each} -> {each}", compute
         yield "-", f"{each} -> {each}", then(neg, numeric.in_range(each))
         yield "~", f"{each} -> {each}", invert
+        yield "<<", f"{each} int4 -> {each}", partial(numeric.shifted, each, lshift)
+        yield ">>", f"{each} int4 -> {each}", partial(numeric.shifted, each, rshift)
     for left, right in product(FLOATS, FLOATS):
         for name, compute in floats.ARITHMETIC.items():
             rounding = floats.real if left == right == "float4" else same
