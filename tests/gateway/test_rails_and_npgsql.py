@@ -89,6 +89,7 @@ def test_rails_reads_a_schema(alike):
         "SELECT extname FROM pg_extension e JOIN pg_namespace n ON n.oid = e.extnamespace WHERE extname <> 'plpgsql'",
         "SELECT installed_version IS NOT NULL FROM pg_available_extensions WHERE name = 'none'",
         "SELECT DISTINCT ON (attrelid, 2) attname, attnotnull FROM pg_attribute WHERE attrelid = 'b'::regclass AND attnum > 0 ORDER BY attrelid, 2, attnum DESC",
+        "SELECT 'float'::regtype::oid, 'float(24)'::regtype, 'decimal(9,2)[]'::regtype, to_regtype('floats')",
         "SELECT nspname FROM pg_namespace WHERE nspname !~ '^pg_.*' AND nspname NOT IN ('information_schema')",
         """SELECT t.typname, t.OID, array_agg(e.enumlabel ORDER BY e.enumsortorder) AS value
         FROM pg_enum AS e JOIN pg_type AS t ON (t.oid = e.enumtypid) GROUP BY t.OID, t.typname""",

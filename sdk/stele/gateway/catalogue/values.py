@@ -21,7 +21,10 @@ from stele.gateway.catalogue.system_types import (
     format_type,
     stored_as,
 )
+from stele.query.errors import QueryError
 from stele.query.postgres import arrays
+from stele.query.postgres.columns import type_of
+from stele.query.postgres.expression_parser import ExpressionParser
 from stele.query.postgres.names import name_parts
 from stele.query.postgres.sqlstates import Failed
 
@@ -84,7 +87,7 @@ def type_named(text: str) -> str | None:
 def oid_named(rows: Rows, kind: str, text: str) -> int | None:
     """The OID of a relation, type, schema or role."""
     if kind == "regtype":
-        found = type_named(re.sub(r"\([\d, ]+\)", "", text))
+        found = type_named(re.sub(r"\([\d, ]+\)", "", text)) or _type_of_dialect(text)
         return None if found is None else TYPES[found].oid
     match kind, name_parts(text):
         case "regclass", (name,):
@@ -97,6 +100,16 @@ def oid_named(rows: Rows, kind: str, text: str) -> int | None:
         case "regrole", (rows.contents.user,):
             return int(rows.of["pg_roles"][0]["oid"])
     return None
+
+
+def _type_of_dialect(text: str) -> str | None:
+    """The type for another spelling that statements take, such as `float(24)` or `decimal[]`."""
+    try:
+        parser = ExpressionParser(text)
+        found = type_of(parser.type_name()).name
+    except QueryError:
+        return None
+    return found if parser.token.kind == "end" and found in TYPES else None
 
 
 def _function_named(rows: Rows, kind: str, text: str) -> int:
