@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+from glob import glob
 from pathlib import Path
 
 from psycopg.conninfo import conninfo_to_dict
@@ -47,6 +48,12 @@ def node_package(source, folder):
 
 def node_script(name, folder):
     return "node", node_package(CLIENTS, folder) / name
+
+
+def ruby_script(path, found, packages):
+    """`found` is a pattern for a folder that the packages install."""
+    needs(shutil.which("ruby") and glob(found), packages)
+    return "ruby", path
 
 
 def java_source(name, zone):

@@ -7,7 +7,15 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from stele.client import BlockingClient
-from tests.drivers.programs import CLIENTS, environment_of, java_source, node_script, psql_script, run
+from tests.drivers.programs import (
+    CLIENTS,
+    environment_of,
+    java_source,
+    node_script,
+    psql_script,
+    ruby_script,
+    run,
+)
 from tests.gateway.conftest import running_gateway
 from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
@@ -16,11 +24,15 @@ pytestmark = pytest.mark.system
 PARCELS = 'label,weight,sent\n"two\nlines, ""quoted""",,\n"",1e2,2026-10-25 02:30\n' + "".join(
     f"Zoë\\{n},{n / 7},2026-03-29 {n % 24}:30\n" for n in range(1_500)
 )
+ACTIVE_RECORD = "/usr/share/rubygems-integration/all/gems/activerecord-*"
 TOOLS = {
     "psql": lambda folder: psql_script("copy.psql"),
     "pandas": lambda folder: (sys.executable, CLIENTS / "with_pandas.py"),
     "alembic": lambda folder: (sys.executable, CLIENTS / "with_alembic.py"),
     "knex": lambda folder: node_script("with_knex.mjs", folder),
+    "rails": lambda folder: ruby_script(
+        CLIENTS / "with_rails.rb", ACTIVE_RECORD, "ruby-activerecord and ruby-pg"
+    ),
     "jdbc": lambda folder: java_source("NewYork.java", "America/New_York"),
 }
 
