@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from node.query.messages import Postgres, Refusal
 from stele.query.plan.statement import Plan
+from stele.query.postgres import enums
 from stele.query.postgres.sqlstates import NOT_SUPPORTED, Failed, Invalid, Unparsable, Violation
 from stele.query.postgres.tokens import without_literals
 from stele.query.postgres.types import OIDS, UNKNOWN, Type
@@ -56,10 +57,11 @@ def prepare_postgres(
         return type_.described_in_mirror if is_mirrored else type_.described
 
     columns = tuple(
-        [Column(name, *described(Type(kind, modifier))) for name, kind, modifier in planned.columns]
+        [Column(name, *described(Type(kind, modifier))[:2]) for name, kind, modifier in planned.columns]
     )
     # A client sends the described types back, and an unknown one is inferred again.
     known = {each for each in planned.parameter_names if each in OIDS and described(Type(each)).name == each}
+    known.update(filter(enums.oid_of, planned.parameter_names))
     parameters = tuple([each if each in known else UNKNOWN.name for each in planned.parameter_names])
     description = Description(planned.command, parameters, columns)
     warnings = _untyped_mirrors(read) if any(each.is_beside_source for each in tables) else ()

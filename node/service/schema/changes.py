@@ -31,7 +31,16 @@ from node.service.writer import (
     same_index,
 )
 from stele.format.names import is_table_id, table_name
-from stele.query.postgres.schema_steps import Convert, Redeclare, Restart, Run, SchemaSteps, Step, Unused
+from stele.query.postgres.schema_steps import (
+    ChangeTypes,
+    Convert,
+    Redeclare,
+    Restart,
+    Run,
+    SchemaSteps,
+    Step,
+    Unused,
+)
 from stele.query.syntax.declarations import alteration_warnings, altered
 from stele.query.syntax.schema import (
     AlterTable,
@@ -45,6 +54,7 @@ from stele.query.syntax.schema import (
 from stele.rules.declaration import Declaration
 from storage import commands
 from storage.index.definition import check as check_index
+from storage.ledger_state import CATALOGUE_TABLE
 from storage.outcomes import Committed, Outcome, Refused
 from storage.view import View
 
@@ -107,6 +117,9 @@ class SchemaChanges:
                 await _alter(defining, step)
             case UndropTable():
                 raise send_alone("UNDROP TABLE")
+            case ChangeTypes():
+                require(defining.sender.principal, "define", transaction.view.ledger)
+                transaction.remember_keys(CATALOGUE_TABLE)
             case Unused():
                 transaction.remember_keys(step.table)
                 if step.is_blank:

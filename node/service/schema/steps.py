@@ -22,6 +22,7 @@ from node.service.writer import Origin, Writer, creation, index_creation, refusa
 from stele.format.errors import InvalidName
 from stele.format.names import check_table_name, make_table_id
 from stele.query.errors import QueryError
+from stele.query.postgres.enums import enums_in
 from stele.query.postgres.schema_steps import REFUSALS, Redeclare
 from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropTable
@@ -34,7 +35,7 @@ from stele.rules.index_layout import IndexInvalid, is_rekeyed
 from stele.rules.keys import document_key
 from stele.rules.names import check_name_free, name_protection
 from stele.rules.references import keys_of, split_keys, with_keys
-from stele.rules.sql import NO_SQL, ForeignKey
+from stele.rules.sql import NO_SQL, TYPES_TABLE, ForeignKey
 from stele.rules.table import IndexDefinition, Table, TableEntry
 from stele.wire.ledgers import has_left
 from stele.wire.postgres import IN_TRANSACTION
@@ -226,7 +227,7 @@ class Defining:
         self._check(info, entry, seq)
         self._derive_keys(before, entry)
         tested = replace(entry, declaration=step.tested or entry.declaration)
-        if _obeyed(tested) != _obeyed(before) and not (entry.sql or NO_SQL).is_converting:
+        if not step.widens and _obeyed(tested) != _obeyed(before) and not (entry.sql or NO_SQL).is_converting:
             await self.declaring.validate(
                 self.sender, transaction, before, tested, added=step.added, request=self.checks
             )
@@ -325,6 +326,8 @@ class Defining:
         check_targets(view, self.sender.principal, declared, entry)
         for each in keys_of(entry):
             self.transaction.remember_key(CATALOGUE_TABLE, each.table)
+        if enums_in([entry.sql or NO_SQL]):
+            self.transaction.remember_key(CATALOGUE_TABLE, TYPES_TABLE)
         state = self.writer.store.machine.ledgers[view.ledger]
         if refused := table_refusal(state, entry, seq, legacy_at(LATEST_VERSION)):
             raise refusal(refused)

@@ -13,12 +13,12 @@ from typing import NamedTuple
 from stele.gateway.errors import LIMIT_EXCEEDED, Refusal, unsupported
 from stele.gateway.limits import MESSAGE_SIZE_BYTES_MAX
 from stele.gateway.messages import Fields, text_of
-from stele.query.postgres import arrays, intervals
+from stele.query.postgres import arrays, enums, intervals
 from stele.query.postgres.types import OIDS as _ENGINE_OIDS
 
 OIDS = _ENGINE_OIDS | {"char": 18, "name": 19, "oid": 26, "json": 114}
 OIDS |= {"_char": 1002, "_name": 1003, "_oid": 1028, "_json": 199}
-TYPE_NAMES = {oid: name for name, oid in OIDS.items()}
+_NAMES = {oid: name for name, oid in OIDS.items()}
 
 _INVALID = "22P03"
 _EPOCH = datetime(2000, 1, 1)
@@ -36,6 +36,14 @@ class Codec(NamedTuple):
     encode: Callable[[str], bytes]
     decode: Callable[[bytes], str]
     size_bytes: int = -1
+
+
+def oid_of(type_name: str) -> int:
+    return enums.oid_of(type_name) or OIDS[type_name]
+
+
+def name_of(oid: int) -> str | None:
+    return _NAMES.get(oid) or enums.name_of(oid)
 
 
 def _integer(size_bytes: int, *, signed: bool = True) -> Codec:
@@ -171,8 +179,8 @@ def _decode_array(element: str, content: bytes) -> str:
     dimensions, flags, oid = fields.integer(4), fields.integer(4), fields.integer(4)
     if flags > 1:
         raise Refusal(_INVALID, "invalid array flags")
-    if oid != OIDS[element]:
-        raise Refusal("42804", f"binary data has array element type {oid} instead of {OIDS[element]}")
+    if oid != oid_of(element):
+        raise Refusal("42804", f"binary data has array element type {oid} instead of {oid_of(element)}")
     count, first = (fields.integer(4), fields.integer(4)) if dimensions else (0, 1)
     if dimensions > 1 or (count and first != 1):
         raise unsupported("an array with bounds or several dimensions")
@@ -218,6 +226,9 @@ _CODECS["unknown"] = _CODECS["void"] = _CODECS["pg_node_tree"] = _TEXT
 
 
 def _codec(type_name: str) -> Codec:
+    if oid := enums.oid_of(type_name):
+        array = Codec(partial(_encode_array, _TEXT, oid - 1), partial(_decode_array, type_name[1:]))
+        return array if type_name[0] == "_" else _TEXT
     if type_name not in _CODECS:
         raise unsupported(f"the binary format of type {type_name}")
     return _CODECS[type_name]
@@ -238,6 +249,8 @@ def decode(type_name: str, content: bytes) -> str:
 
 def size_bytes_of(type_name: str) -> int:
     """The size of a type's values, as in pg_type.typlen."""
+    if enums.oid_of(type_name) and type_name[0] != "_":
+        return 4
     return {"name": 64, "void": 4}.get(type_name) or _CODECS.get(type_name, _TEXT).size_bytes
 
 

@@ -376,4 +376,4 @@ def _encoders(columns: Columns, codes: Sequence[int]) -> list[Callable[[str], by
 def _parameter(value: bytes | None, code: int, oid: int) -> str | None:
     if value is None:
         return None
-    return binary.decode(binary.TYPE_NAMES.get(oid, f"OID {oid}"), value) if code else text_of(value)
+    return binary.decode(binary.name_of(oid) or f"OID {oid}", value) if code else text_of(value)

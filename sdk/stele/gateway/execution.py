@@ -10,7 +10,7 @@ from functools import partial
 from stele.client.errors import SteleError, counted
 from stele.client.queries.postgres import Part, Statement
 from stele.gateway import cursors, search_path
-from stele.gateway.binary import OIDS, TYPE_NAMES
+from stele.gateway.binary import OIDS, name_of, oid_of
 from stele.gateway.catalogue import Answer, Catalogue, CatalogueError, Column, Scope, is_catalogue_query
 from stele.gateway.commands import command_of
 from stele.gateway.copy.statement import parse as parse_copy
@@ -134,7 +134,7 @@ class Executor:
                 oids, columns = answer.parameter_oids, tuple(answer.columns)
             else:
                 found = await self._transactions.describe(self._statement(prepared, ()))
-                oids, columns = [OIDS[each] for each in found.parameters], _columns(found.columns)
+                oids, columns = [*map(oid_of, found.parameters)], _columns(found.columns)
             for place, oid in enumerate(oids[: len(prepared.parameter_oids)]):
                 prepared.parameter_oids[place] = prepared.parameter_oids[place] or oid
             prepared.columns = columns
@@ -349,14 +349,14 @@ def _returns_stored_rows(prepared: Prepared) -> bool:
 
 
 def _columns(columns: Sequence[wire.Column]) -> Columns:
-    return tuple([Column(each.name, each.type, OIDS[each.type], each.modifier) for each in columns])
+    return tuple([Column(each.name, each.type, oid_of(each.type), each.modifier) for each in columns])
 
 
 def _type_names(prepared: Prepared) -> list[str | None]:
     for oid in prepared.parameter_oids:
-        if oid and oid not in TYPE_NAMES:
+        if oid and name_of(oid) is None:
             raise unsupported(f"a parameter of the type with OID {oid}")
-    return [TYPE_NAMES.get(each) for each in prepared.parameter_oids]
+    return [*map(name_of, prepared.parameter_oids)]
 
 
 def _check_unchanged(prepared: Prepared, columns: Columns) -> None:

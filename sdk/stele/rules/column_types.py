@@ -1,7 +1,7 @@
 """The column types that a declaration cannot name, and their stored forms. Journals depend on these rules.
 
 A time, inet or cidr is the text that PostgreSQL prints, and an interval is that of its style `iso_8601`.
-A numeric with a precision above 38 is a DECIMAL that has 38 of its digits.
+A numeric with a precision above 38 is a DECIMAL that has 38 of its digits. A value of an enum is its label.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Callable
 from ipaddress import IPv4Address, ip_interface, ip_network
 from typing import Any
 
-from stele.rules.declaration import PRECISION_MAX, Field
+from stele.rules.declaration import PRECISION_MAX, Enum, Field
 from stele.rules.errors import DeclarationInvalid
 
 _DECIMALS_KEPT = 20
@@ -30,8 +30,10 @@ _interval = re.compile(
 ).fullmatch
 
 
-def plain_field(sql_type: str) -> Field:
+def plain_field(sql_type: str | Enum) -> Field:
     """The declared field that holds the values of a type. Raises DeclarationInvalid for an unknown type."""
+    if isinstance(sql_type, Enum):
+        return Field("STRING")
     if (found := _type(sql_type)) is None:
         raise DeclarationInvalid(f"a column cannot have the type {sql_type[:80]!r}")
     if found[2] is None:
@@ -43,6 +45,8 @@ def plain_field(sql_type: str) -> Field:
 
 def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
     """The (validity test, error phrase) that `field.sql_type` adds to the plain field, or None."""
+    if isinstance(enum := field.sql_type, Enum):
+        return frozenset(enum.labels).__contains__, f"is not a label of the enum {enum.name}"
     name, _, argument = field.sql_type.rstrip(")").partition("(")
     match name:
         case "time":

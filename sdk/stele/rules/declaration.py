@@ -57,6 +57,17 @@ _is_plain = re.compile(r"[A-Za-z_][A-Za-z0-9_]*").fullmatch
 _cached_notes = lru_cache(DEFAULTS_CACHED)(read_notes)
 
 
+class Enum(msgspec.Struct, frozen=True, forbid_unknown_fields=True, cache_hash=True):
+    """An enum of PostgreSQL's dialect, with its labels in their order. `oid` identifies it across renames."""
+
+    oid: int
+    name: str
+    labels: tuple[str, ...]
+
+    def __str__(self) -> str:
+        return self.name
+
+
 class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
     """A declared field, or the elements of an array, which have no name.
 
@@ -80,7 +91,7 @@ class Field(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
 
     Leading comments, called notes, hold extra properties of the field (stele.rules.field_notes).
     """
-    sql_type: ClassVar[str] = ""
+    sql_type: ClassVar[str | Enum] = ""
     """Only a `SqlField` has this member (stele.rules.sql_fields)."""
 
     @property

@@ -11,9 +11,12 @@ from typing import Any, Literal
 import msgspec
 from msgspec.structs import replace
 
-from stele.rules.declaration import Condition, Declaration, quoted
+from stele.rules.declaration import Condition, Declaration, Enum, quoted
 
 Action = Literal["no action", "restrict", "cascade", "set null", "set default"]
+
+TYPES_TABLE = "_stele_types"
+"""The empty table whose entry lists a ledger's enums."""
 
 
 class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -28,7 +31,7 @@ class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """The JSON of the value in documents that lack the member (stele.rules.initial_values)."""
     not_null: bool = False
     """NOT NULL of a column with an initial value."""
-    type: str = ""
+    type: str | Enum = ""
     """A type that the field cannot name (stele.rules.column_types). For an array, that of the elements."""
 
 
@@ -86,6 +89,8 @@ class Sql(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields
     """The dropped columns whose values documents may still have."""
     constraint_comments: tuple[tuple[str, str], ...] = ()
     """The comments of checks and foreign keys, with their names."""
+    enums: tuple[Enum, ...] = ()
+    """In TYPES_TABLE, the enums of the ledger."""
     is_converting: bool = False
     """Whether rows may still have former types. A later step of the same transaction ends that."""
 

@@ -7,7 +7,7 @@ from functools import lru_cache
 from msgspec.structs import asdict, replace
 
 from stele.rules.column_types import plain_field
-from stele.rules.declaration import Declaration, Field, quoted, type_text
+from stele.rules.declaration import Declaration, Enum, Field, quoted, type_text
 from stele.rules.documents import DECLARATIONS_CACHED, rules_of
 from stele.rules.errors import RuleBroken
 from stele.rules.sql import NO_SQL, Sql
@@ -16,15 +16,15 @@ from stele.rules.sql import NO_SQL, Sql
 class SqlField(Field, frozen=True):
     """A field, or the elements of an array, with a type of `stele.rules.column_types`."""
 
-    sql_type: str = ""  # type: ignore[misc]
+    sql_type: str | Enum = ""  # type: ignore[misc]
 
 
-def sql_field(sql_type: str) -> Field:
+def sql_field(sql_type: str | Enum) -> Field:
     """The unnamed field of a type that a declaration cannot name."""
     return _typed(plain_field(sql_type), sql_type)
 
 
-def _typed(field: Field, sql_type: str) -> Field:
+def _typed(field: Field, sql_type: str | Enum) -> Field:
     """Copy a field with another `sql_type`, or without one."""
     if field.items is not None:
         return replace(field, items=_typed(field.items, sql_type))

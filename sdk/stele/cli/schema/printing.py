@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from stele.client import BlockingLedger, Forbidden, IndexInfo, TableInfo, Whoami
 from stele.client.schema.effects import index_text
+from stele.query.postgres.enums import enums_in
 from stele.query.postgres.identity import MAXIMA
 from stele.query.postgres.key_names import key_name, options_text, properties_of, unique_names
-from stele.query.postgres.quoting import quote_ident
+from stele.query.postgres.quoting import formatted, quote_ident
 from stele.query.postgres.types import of_field
 from stele.query.syntax.declarations import definitions_of, reference_text
 from stele.query.syntax.schema import path_of, quoted
@@ -20,7 +21,7 @@ from stele.rules.declaration import Declaration, Field, Reference, field_text, i
 from stele.rules.field_notes import Identity
 from stele.rules.initial_values import with_not_nulls
 from stele.rules.references import AnyKey, keys_of
-from stele.rules.sql import Sql
+from stele.rules.sql import NO_SQL, Sql
 
 _Text = tuple[bool, str]
 """Whether a text is in PostgreSQL's dialect, and the text."""
@@ -56,11 +57,17 @@ def omissions(ledger: BlockingLedger, sender: Whoami, tables: Sequence[TableInfo
 
 
 def script_of(tables: Sequence[TableInfo]) -> Iterator[str]:
-    """Yield the statements that create the tables, then their references, then their indexes.
+    """Yield the statements that create the enums and tables, then their references, then their indexes.
 
     References follow all tables, because they may form cycles.
     """
-    was_postgres = False
+    enums = {each.oid: each for each in enums_in([table.sql or NO_SQL for table in tables])}
+    tables = [each for each in tables if not (each.sql or NO_SQL).enums]
+    if was_postgres := bool(enums):
+        yield "\\dialect postgres\n"
+    for enum in sorted(enums.values(), key=lambda each: each.name):
+        labels = ", ".join(formatted("%L", [each]) for each in enum.labels)
+        yield f"CREATE TYPE {quote_ident(enum.name)} AS ENUM ({labels});\n"
     for part in (_creation, _references, _indexes):
         for table in tables:
             for is_postgres, text in part(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from stele.gateway.catalogue.enums import add_enums
 from stele.gateway.catalogue.procedures import add_procedures
 from stele.gateway.catalogue.rows import SCHEMAS, Rows
 from stele.gateway.catalogue.system_types import TYPES
@@ -13,6 +14,7 @@ _PUBLIC = SCHEMAS["public"]
 
 
 def add_derived(rows: Rows) -> None:
+    add_enums(rows)
     _add_spellings(rows)
     _add_statistics(rows)
     _add_constraint_views(rows)

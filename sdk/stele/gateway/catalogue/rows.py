@@ -15,7 +15,8 @@ from stele.client.schema.labels import as_labelled
 from stele.gateway.catalogue.messages import Contents
 from stele.gateway.catalogue.relations import RELATIONS
 from stele.gateway.catalogue.spelling import ConditionPrinter, default_text
-from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output
+from stele.gateway.catalogue.system_types import TYPES, element_of, format_type, input_and_output, system_type
+from stele.query.postgres.enums import enums_in
 from stele.query.postgres.identity import MAXIMA, sequence_name
 from stele.query.postgres.key_names import (
     code_of,
@@ -94,7 +95,10 @@ class Rows:
 
     def __init__(self, contents: Contents) -> None:
         writable = frozenset(each.label for each in contents.tables if each.name in contents.writable)
-        self.contents = contents = replace(contents, tables=as_labelled(contents.tables), writable=writable)
+        listed = enums_in([each.sql or NO_SQL for each in contents.tables])
+        self.enums = [*{each.oid: each for each in listed}.values()]
+        tables = as_labelled([each for each in contents.tables if not (each.sql or NO_SQL).enums])
+        self.contents = contents = replace(contents, tables=tables, writable=writable)
         self.of: defaultdict[str, list[Row]] = defaultdict(list)
         self.texts: dict[tuple[str, int, int], str] = {}
         self.relations: dict[tuple[str, str], int] = {}
@@ -186,8 +190,8 @@ class Rows:
             relreplident="d" if oid in _OIDS and more["relkind"] == "r" else "n", **more,
         )  # fmt: skip
         for number, each in enumerate(columns, 1):
-            column, (kind, modifier), not_null, default, identity = each
-            found = TYPES[kind]
+            column, (kind, modifier, _), not_null, default, identity = each
+            found = system_type(kind)
             self.texts["format_type", found.oid, modifier] = format_type(kind, modifier)
             self._add(
                 "pg_attribute", attrelid=oid, attname=column, atttypid=found.oid, attstattarget=-1,
@@ -240,6 +244,7 @@ class Rows:
         self._add_class(
             "public", name, table.oid, table.columns, relkind="r", relam=_HEAP, reltuples=-1,
             relhasindex=has_index, relchecks=len(declaration.checks), relhastriggers=has_triggers,
+            reltype=self._oid(table.info.id, "type"),  # Prisma tells tables from indexes by it.
         )  # fmt: skip
         self._add(
             "pg_tables", schemaname="public", tablename=name, tableowner=self.contents.user,
@@ -254,7 +259,8 @@ class Rows:
                 "columns", **place, **_type_columns(column.type), column_name=column.name,
                 ordinal_position=number, column_default=column.default or None,
                 is_nullable="NO" if column.not_null else "YES", udt_catalog=self.contents.database,
-                udt_schema="pg_catalog", dtd_identifier=str(number), is_self_referencing="NO",
+                udt_schema="public" if column.type.enum else "pg_catalog",
+                dtd_identifier=str(number), is_self_referencing="NO",
                 identity_cycle="NO", is_generated="NEVER", is_updatable="YES", **_identity_columns(column),
             )  # fmt: skip
             if column.identity is not None:
@@ -458,11 +464,14 @@ def _collation(kind: str) -> int:
 
 
 def _storage(kind: str) -> str:
-    return "m" if kind == "numeric" else "x" if TYPES[kind].length == -1 else "p"
+    return "m" if kind == "numeric" else "x" if system_type(kind).length == -1 else "p"
 
 
 def _type_columns(kind: Type) -> Row:
     """What information_schema.columns says about a type."""
+    if kind.enum:
+        name = "_" * kind.is_array + kind.enum.name
+        return {"data_type": "ARRAY" if kind.is_array else "USER-DEFINED", "udt_name": name}
     found: Row = {"data_type": "ARRAY" if kind.is_array else format_type(kind.name), "udt_name": kind.name}
     first, second, *_ = *kind.arguments, None, None
     if kind.name in _BITS:

@@ -87,7 +87,7 @@ def _constant(value: Typed, zone_name: str) -> str:
         return "true" if content else "false"
     is_padded = type_.element.name == "bpchar"
     with zones.planning_in(zone_name):
-        text = text_forms.writer(Type(type_.name.replace("bpchar", "text")))(content) or ""
+        text = text_forms.writer(Type(type_.name.replace("bpchar", "text"), enum=type_.enum))(content) or ""
     if text[:1].isdigit() and (type_ == INT4 or (type_.name == "numeric" and "." in text)):
         return f"{text}::{type_}" if type_.arguments else text
     name = "bpchar" + "[]" * type_.is_array if is_padded and not type_.arguments else type_

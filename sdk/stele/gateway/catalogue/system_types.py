@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from stele.query.postgres.enums import oid_of
 from stele.query.postgres.types import LISTED, Type
 from stele.query.values.names import words
 
@@ -62,6 +63,13 @@ _STORED = (
     | dict.fromkeys(INTEGERS[2:], "BIGINT")
     | dict.fromkeys((*STRINGS, "anyarray", "bytea", "json", "timestamptz", "unknown"), "VARCHAR")
 )
+
+
+def system_type(kind: str) -> SystemType:
+    """A built-in type, an enum, or an array of either."""
+    if (oid := oid_of(kind)) is None:
+        return TYPES[kind]
+    return SystemType(oid, 0, "A") if kind[0] == "_" else SystemType(oid, oid + 1, "E", 4)
 
 
 def element_of(kind: str) -> str | None:

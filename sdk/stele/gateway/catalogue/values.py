@@ -88,7 +88,7 @@ def oid_named(rows: Rows, kind: str, text: str) -> int | None:
     """The OID of a relation, type, schema or role."""
     if kind == "regtype":
         found = type_named(re.sub(r"\([\d, ]+\)", "", text)) or _type_of_dialect(text)
-        return None if found is None else TYPES[found].oid
+        return _enum_oid(rows, text) if found is None else TYPES[found].oid
     match kind, name_parts(text):
         case "regclass", (name,):
             places = [(schema, name) for schema in ("pg_catalog", *rows.contents.schemas)]
@@ -121,6 +121,14 @@ def _function_named(rows: Rows, kind: str, text: str) -> int:
         if rows.texts[kind, each["oid"], 0] == wanted:
             return int(each["oid"])
     raise unsupported(f"the {kind} {text}")
+
+
+def _enum_oid(rows: Rows, text: str) -> int | None:
+    element = text.rstrip().removesuffix("[]")
+    oids: dict[object, int] = {("public", each.name): each.oid for each in rows.enums}
+    oids |= {(each.name,): each.oid for each in rows.enums if "public" in rows.contents.schemas}
+    oid = oids.get(tuple(name_parts(element) or ()))
+    return oid and oid + (element != text.rstrip())
 
 
 def common_type(values: Sequence[Value]) -> str:
@@ -182,6 +190,9 @@ def converted(rows: Rows, value: Value, kind: str, *, explicit: bool = False) ->
     is_plain |= explicit and (source, kind) == ("float4", "int8")
     if is_plain:
         return Value(f"CAST({sql} AS {stored})", kind)
+    if explicit and source in STRINGS[-3:] and kind in INTEGERS:  # DuckDB would round a fraction.
+        is_other = f"NOT regexp_full_match({sql}, ' *[+-]?[0-9]+ *')"
+        return Value(f"CAST(if({is_other}, error('a text is not an integer'), {sql}) AS {stored})", kind)
     if explicit and source in VECTORS and kind in ("varchar", "text"):
         return Value(f"array_to_string({sql}, ' ')", kind)
     if explicit and source in VECTORS and kind == f"_{VECTORS[source]}":

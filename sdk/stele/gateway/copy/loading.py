@@ -71,7 +71,7 @@ class Loader:
         parameters = [f"${place + 1}" for place in range(len(self.names))]
         prepared = self._executor.prepare(self._with_values(parameters), 0)
         await self._executor.describe(prepared)
-        self.types = [binary.TYPE_NAMES[each] for each in prepared.parameter_oids]
+        self.types = [binary.name_of(each) or "unknown" for each in prepared.parameter_oids]
         await self._executor.begin_write("COPY FROM")
 
     def _head(self, width: int) -> str:

@@ -176,7 +176,7 @@ def aggregate(
     if name in _COLLECTING:
         return _collected(name, arguments, call)
     value = arguments[0]
-    if name not in ("min", "max") or not value.type.is_array:
+    if name not in ("min", "max") or not (value.type.is_array or value.type.enum):
         (taken,) = chosen(
             name, [signature(f"{each} -> {each}", None) for each in _TAKEN[name]], [value], at
         ).parameters

@@ -175,11 +175,17 @@ _CASTS: dict[tuple[str, str], tuple[Context, Convert]] = {
 
 def _cast(source: Type, target: Type, context: Context) -> Convert | None:
     """The conversion without regard to the target's modifier; None if the context allows none."""
-    if source.name == target.name:
+    if source.name == target.name and source.enum == target.enum:
         return same
     if source.is_array and target.is_array:
         found = _cast(source.element, target.element, context)
         return found and for_each(found)
+    if source.enum and target.enum and source.category == target.category:
+        # A table of the past has the type of its time, which may since have been changed or replaced.
+        is_version = source.name == target.name or source.enum.name == target.enum.name
+        return text_forms.reader(target) if is_version else None
+    if (source.category, target.category) == ("E", "S") and context != "implicit":
+        return _cast(TEXT, target, context)
     listed = _CASTS.get((source.name, target.name))
     if source.name in TIMES and target.name in TIMES:
         listed = _widening(TIMES, source.name, target.name), _of_time(source.name, target.name)
@@ -313,7 +319,9 @@ def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
 def _of_stored(type_: Type, may_be_older: bool) -> Convert:
     if type_.name == "jsonb":
         return jsonb.of_document
-    if type_.name == "interval" or (type_.name in HELD_AS_PRINTED and may_be_older):
+    if type_.name == "interval" or (
+        may_be_older and (type_.name in HELD_AS_PRINTED or type_.category == "E")
+    ):
         return then(partial(text_forms.checked, TEXT), text_forms.reader(type_))
     check = partial(text_forms.checked, type_) if may_be_older else same
     if type_.is_array:
@@ -349,6 +357,8 @@ def stored(value: Typed) -> Node:
 
 def order_of(type_: Type) -> Convert:
     """Return a function that maps a type's values to values that the engine sorts as PostgreSQL does."""
+    if type_.enum and not type_.is_array:
+        return {label: place for place, label in enumerate(type_.enum.labels)}.__getitem__
     return for_each(order_of(type_.element)) if type_.is_array else _ORDER_KEYS.get(type_.name, same)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from stele.query.errors import QueryError
-from stele.query.postgres import casts, syntax
+from stele.query.postgres import casts, enums, syntax, text_forms
 from stele.query.postgres.computed_defaults import NOW_AS_TEXT, computed_default
 from stele.query.postgres.default_times import as_applied
 from stele.query.postgres.identity import with_identity
@@ -37,6 +37,20 @@ def constant(node: syntax.Node) -> Typed | None:
 
 def default_of(field: Field) -> Typed:
     """A column's DEFAULT expression, or NULL, before the cast to the column's type. Raises Invalid."""
+    with enums.knowing(()):  # A stored default must not name a type that can be renamed.
+        return _analyzed_default(field)
+
+
+def with_plain_label(field: Field) -> Field:
+    """Write a DEFAULT that is a constant of an enum as a text without casts. Raises Invalid."""
+    type_, given = of_field(field), _analyzed_default(field)
+    if not given.type.enum or not isinstance(node := assigned(given, field).node, Literal_):
+        return field
+    text = text_forms.writer(type_)(node.value)
+    return field.with_default("" if text is None else "'{}'".format(text.replace("'", "''")))
+
+
+def _analyzed_default(field: Field) -> Typed:
     parser = QueryParser(as_applied(field).default or "NULL")
     node = parser.expression()
     parser.finish()

@@ -12,7 +12,9 @@ from stele.query.postgres.advice import SEQUENCES
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.comments import comment
 from stele.query.postgres.default_times import as_defined
+from stele.query.postgres.do_blocks import do_block
 from stele.query.postgres.drops import drop_tables
+from stele.query.postgres.enum_definitions import alter_type, create_type, drop_types
 from stele.query.postgres.identity import MAXIMA, WIDENING, counting_in, with_identity
 from stele.query.postgres.identity_parser import SERIALS, IdentityParser
 from stele.query.postgres.index_elements import Element, element
@@ -53,6 +55,8 @@ def definition(text: str, tables: Iterable[Table], taken: Iterable[str] = ()) ->
     `taken` has further stored names of tables, such as those of dropped ones.
     """
     parser = DefinitionParser(text, tables, taken)
+    if parser.next_is("DO"):
+        return do_block(parser, partial(definition, tables=tables, taken=taken))
     steps, tag = parser.statement()
     parser.finish()
     return SchemaSteps(tuple(steps), (*parser.warnings, *label_notices(steps)), parser.ignored), tag
@@ -97,6 +101,9 @@ class DefinitionParser(IdentityParser):
             "CREATE INDEX": partial(self._create_index, is_unique),
             "DROP INDEX": self._drop_indexes,
             "ALTER SEQUENCE": self._alter_sequence,
+            "CREATE TYPE": partial(create_type, self, self._tables),
+            "ALTER TYPE": partial(alter_type, self, self._tables),
+            "DROP TYPE": partial(drop_types, self, self._tables),
         }
         if tag in _RENAMING and (steps := self._rename(tag)) is not None:
             return steps, tag

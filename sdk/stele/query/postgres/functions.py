@@ -414,6 +414,13 @@ def _of_array(name: str, arguments: Sequence[Typed], at: int) -> Typed:
     return applied(name, bound if rest else len, (array, *[coerce(each, INT4) for each in rest]), INT4, at)
 
 
+def _enum_range(name: str, arguments: Sequence[Typed], at: int) -> Typed:
+    if (type_ := arguments[0].type).enum is None or type_.is_array:
+        raise undefined(name, arguments, at)
+    labels = type_.enum.labels
+    return applied(name, lambda value: [*labels], arguments, type_.array, at, "all")
+
+
 GENERIC: dict[str, tuple[int, int, Callable[[str, Sequence[Typed], int], Typed]]] = {
     **dict.fromkeys(("coalesce", "greatest", "least"), (1, _ARGUMENTS_MAX, _choice)),
     "nullif": (2, 2, _null_if),
@@ -425,6 +432,7 @@ GENERIC: dict[str, tuple[int, int, Callable[[str, Sequence[Typed], int], Typed]]
     **dict.fromkeys(("jsonb_build_array", "jsonb_build_object"), (0, _ARGUMENTS_MAX, _built)),
     **dict.fromkeys(("json_extract_path", "json_extract_path_text"), (2, _ARGUMENTS_MAX, _at_path)),
     **dict.fromkeys(("jsonb_extract_path", "jsonb_extract_path_text"), (2, _ARGUMENTS_MAX, _at_path)),
+    "enum_range": (1, 1, _enum_range),
     "cardinality": (1, 1, _of_array),
     **dict.fromkeys(
         ("array_length", "array_lower", "array_upper", "array_to_string", "array_append", "array_cat"),

@@ -298,6 +298,11 @@ def padded(value: Typed) -> Typed:
 
 def compared_types(left: Typed, right: Typed, at: int, name: str = "=") -> tuple[Type, ...]:
     """The operand types of the comparison operator that PostgreSQL would choose."""
+    if left.type.enum or right.type.enum:
+        found = max(left.type, right.type, key=lambda each: len(each.enum.labels) if each.enum else -1)
+        if not (can_coerce(left.type, found) and can_coerce(right.type, found)):
+            raise undefined(name, (left, right), at)
+        return found, found
     if not (left.type.is_array or right.type.is_array):
         return chosen(name, _COMPARED, (left, right), at).parameters
     types = {left.type.bare, right.type.bare} - {UNKNOWN}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Literal, NamedTuple
 
+from stele.query.postgres.enums import enums_in
 from stele.query.postgres.identity import sequence_name
 from stele.query.postgres.key_names import key_name, unique_names
 from stele.query.postgres.sqlstates import Invalid
@@ -62,11 +63,12 @@ def relations_of(tables: Tables) -> set[str]:
 
 
 def all_names(tables: Iterable[Table]) -> set[str]:
-    """The labels of the tables and of their indexes, sequences, columns and constraints."""
+    """The labels of the tables and of their indexes, sequences, columns, constraints and enums."""
     found = set()
     for table in tables:
         found |= {each.label for each in relations_in([table])}
         found |= {*columns_by_label(table.declaration, table.sql)}
+        found |= {each.name for each in enums_in([table.sql])}
         found |= constraint_names(table.declaration or Declaration(), table.sql)
     return found
 

@@ -12,7 +12,7 @@ from stele.query.syntax.schema import CreateIndex, CreateTable, DropIndex, DropT
 from stele.rules.conditions import terms_of
 from stele.rules.declaration import Check, Condition, Declaration, Field, field_named
 from stele.rules.keys import RULE as KEY_RULE
-from stele.rules.sql import Sql
+from stele.rules.sql import TYPES_TABLE, Sql
 
 ABSENT = "$absent"
 """The name of the rule that no existing document has a value for a new column."""
@@ -73,6 +73,8 @@ class Redeclare(msgspec.Struct, frozen=True, tag=True):
     """The new columns, for which no document may have a value yet."""
     defaults: tuple[Field, ...] = ()
     """The new columns whose defaults become their initial values when the statement runs."""
+    widens: bool = False
+    """Whether all valid documents stay valid, so that none is read."""
     advice: str = ""
     """The end of the message if a document breaks a new rule."""
 
@@ -123,7 +125,24 @@ class Unused(msgspec.Struct, frozen=True, tag=True):
     """Whether its counters must be unused too."""
 
 
-Step = Convert | CreateTable | CreateIndex | DropIndex | DropTable | Redeclare | Restart | Run | Unused
+class ChangeTypes(msgspec.Struct, frozen=True, tag=True):
+    """Require that the sender sees all tables, and that none changes before the commit."""
+
+    table: str = TYPES_TABLE
+
+
+Step = (
+    ChangeTypes
+    | Convert
+    | CreateTable
+    | CreateIndex
+    | DropIndex
+    | DropTable
+    | Redeclare
+    | Restart
+    | Run
+    | Unused
+)
 
 
 class Truncate(msgspec.Struct, frozen=True, tag=True):

@@ -6,6 +6,7 @@ Parameters and the values of rows are texts in PostgreSQL's format, or None.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from typing import NamedTuple, cast
@@ -19,7 +20,7 @@ from stele.query.plan.explain import Steps
 from stele.query.plan.past import Past, past_of, with_committed
 from stele.query.plan.selection import Query, QueryPlanner, collected
 from stele.query.plan.statement import Plan, Tables
-from stele.query.postgres import interval_styles, syntax, text_forms, volatile, zones
+from stele.query.postgres import enums, interval_styles, syntax, text_forms, volatile, zones
 from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.conversions import conversion
 from stele.query.postgres.definitions import definition
@@ -37,14 +38,15 @@ from stele.query.syntax import tree
 from stele.query.syntax.schema import Index, Table
 from stele.query.values.model import Value
 from stele.query.values.names import words
+from stele.rules.sql import NO_SQL
 from stele.rules.table import TableEntry
 
 Texts = Sequence[str | None]
 _Readers = Sequence[Callable[[str], Value]]
 
-_DEFINING = ("CREATE", "ALTER", "DROP", "TRUNCATE", "SET", "COMMENT")
+_DEFINING = ("CREATE", "ALTER", "DROP", "TRUNCATE", "SET", "COMMENT", "DO")
 _OTHER_COMMANDS = words(
-    "ABORT ANALYZE BEGIN CALL CHECKPOINT CLOSE CLUSTER COMMIT COPY DEALLOCATE DECLARE DISCARD DO END "
+    "ABORT ANALYZE BEGIN CALL CHECKPOINT CLOSE CLUSTER COMMIT COPY DEALLOCATE DECLARE DISCARD END "
     "EXECUTE FETCH GRANT IMPORT LISTEN LOAD LOCK MERGE MOVE NOTIFY PREPARE REASSIGN REFRESH REINDEX "
     "RELEASE RESET REVOKE ROLLBACK SAVEPOINT SECURITY SHOW START UNLISTEN VACUUM"
 )
@@ -109,9 +111,19 @@ def plan(
 
     A None in `parameter_types` is inferred. `former` has the entries of the `past_sources`.
     """
-    analyzer = QueryAnalyzer(text, parameter_types, tables, former or {})
-    with zones.planning_in(time_zone), interval_styles.planning_in(interval_style):
+    known = _knowing_enums(tables, former or {})
+    with zones.planning_in(time_zone), interval_styles.planning_in(interval_style), known:
+        analyzer = QueryAnalyzer(text, parameter_types, tables, former or {})
         return _plan(analyzer, {each.name: each.readable_indexes for each in tables})
+
+
+def _knowing_enums(
+    tables: Sequence[Table], former: Mapping[str, TableEntry | None]
+) -> AbstractContextManager[None]:
+    """Resolve the names of enums. Those of past tables hide today's, so that AS OF keeps its answer."""
+    present = enums.enums_in([each.sql for each in tables if not each.is_dropped])
+    others = [*[each.converted for each in tables], *former.values()]
+    return enums.knowing(present + enums.enums_in([each.sql or NO_SQL for each in others if each]))
 
 
 def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> PostgresPlan:
@@ -161,7 +173,10 @@ def past_sources(
     parser = _parser(text)
     if not parser.next_is(*_DEFINING):
         _statement(parser)
-    analyzer = QueryAnalyzer(text, parameter_types, [each for each in tables if each.may_read], None)
+    readable = [each for each in tables if each.may_read]
+    # The types of the past are still unknown, and no moment has one.
+    types = [None if enums.oid_of(each or "") else each for each in parameter_types]
+    analyzer = QueryAnalyzer(text, types, readable, None)
     with zones.planning_in(time_zone):
         for each in parser.past_tables.values():
             analyzer.note_past(each)
@@ -287,7 +302,7 @@ def _described(
         parameters=len(types),
         parameter_names=tuple([each.name for each in types]),
         readers=[*map(text_forms.reader, types)],
-        columns=tuple([ResultColumn(each.name, *each.value.type) for each in columns]),
+        columns=tuple([ResultColumn(each.name, *each.value.type[:2]) for each in columns]),
         texts=lambda row: [write(row.get(key)) for key, write in writers],
         past_tables=_past(analyzer),
         moments=tuple([moment for each in analyzer.past_tables.values() for moment in each.moments]),

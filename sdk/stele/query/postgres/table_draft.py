@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from stele.query.postgres import syntax
 from stele.query.postgres.added_columns import UNEVALUATED, before_rewrite, gives_value, is_volatile, rewrite
 from stele.query.postgres.checks import condition_of
-from stele.query.postgres.columns import assigned, default_of
+from stele.query.postgres.columns import assigned, default_of, with_plain_label
 from stele.query.postgres.default_times import as_defined
 from stele.query.postgres.identity import sequence_name, with_identity
 from stele.query.postgres.index_elements import Element
@@ -47,6 +47,7 @@ from stele.rules.labels import columns_by_label, free_name
 from stele.rules.redeclaration import dropped_columns, pruned
 from stele.rules.references import AnyKey, References, keys_of, references_of
 from stele.rules.sql import NO_SQL, Computed, ForeignKey, constraint_names
+from stele.rules.sql_fields import with_sql_types
 from stele.rules.table import TableEntry
 
 
@@ -282,7 +283,7 @@ class TableDraft:
         """Add a foreign key. `properties` are members of ForeignKey."""
         own = self._listed(columns)
         parent = self.entry if target.text == self.label else table_named(self._tables, target).entry
-        wanted = key_fields(parent.declaration)
+        wanted = key_fields(with_sql_types(parent.declaration or Declaration(), parent.sql))
         names = [(parent.sql or NO_SQL).column_label(each.name) for each in wanted]
         if len(own) != len(wanted) or [each.text for each in key] not in ([], names):
             message = (
@@ -290,7 +291,8 @@ class TableDraft:
             )
             raise Invalid("42830", message, target.at)
         for column, field in zip(columns, wanted, strict=True):
-            if (given := of_field(self.column(column))).category != (needed := of_field(field)).category:
+            given, needed = of_field(self.column(column)), of_field(field)
+            if (given.category, given.enum) != (needed.category, needed.enum):
                 raise Invalid(
                     WRONG_TYPE, f"a column of type {given} cannot reference one of {needed}", column.at
                 )
@@ -532,6 +534,7 @@ def _checked(field: Field, at: int) -> Field:
     if field.notes.identity is not None:
         return field
     try:
+        field = with_plain_label(field)
         assigned(default_of(field), field)
     except Invalid as error:
         raise Invalid(error.sqlstate, str(error), at) from None

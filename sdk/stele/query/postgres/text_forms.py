@@ -12,6 +12,7 @@ from stele.query.postgres import (
     arrays,
     bytea,
     day_times,
+    enums,
     floats,
     interval_styles,
     intervals,
@@ -25,7 +26,7 @@ from stele.query.postgres import (
 )
 from stele.query.postgres.numeric import SPACES
 from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, invalid_text, unsupported
-from stele.query.postgres.types import FLOATS, HELD_AS_PRINTED, INTEGERS, MIRRORED_UNORDERED, Type
+from stele.query.postgres.types import FLOATS, HELD_AS_PRINTED, INTEGERS, MIRRORED_UNORDERED, TEXT, Type
 from stele.query.values.decimals import DeclaredDecimal, decimal_text
 from stele.query.values.model import MISSING, Value, kind_of
 from stele.query.values.timestamps import Timestamp
@@ -117,6 +118,8 @@ def reader(type_: Type) -> Callable[[str], Value]:
     read: Callable[[str], Value]
     if name in _TIMES:
         read = partial(times.read, name, zones.session())
+    elif type_.enum:
+        read = enums.reader(type_.enum)
     else:
         read = _READERS.get(name) or partial(mirrored_constants.read, name)
     return partial(_read_array, read) if type_.is_array else read
@@ -124,6 +127,8 @@ def reader(type_: Type) -> Callable[[str], Value]:
 
 def writer(type_: Type) -> Callable[[Value], str | None]:
     """The formatter of a type, which returns None for null. Raises Invalid."""
+    if type_.category == "E":
+        return writer(TEXT)
     write: Callable[[Value], str]
     if type_.is_array:
         write = partial(_write_array, writer(type_.element))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from stele.query.postgres.letters import lower
 from stele.query.postgres.sqlstates import (
     INVALID_ARGUMENT,
@@ -10,7 +12,9 @@ from stele.query.postgres.sqlstates import (
     Failed,
     unsupported_value,
 )
-from stele.query.postgres.types import Type
+
+if TYPE_CHECKING:
+    from stele.query.postgres.types import Type
 from stele.query.values.like import matcher
 from stele.query.values.operators import TEXT_SIZE_MAX
 

@@ -181,7 +181,7 @@ class TokenReader:
     def simple_type(self) -> tuple[str, tuple[int, ...]]:
         if self.take_all("DOUBLE", "PRECISION"):
             return "float8", ()
-        word = "" if self.take_schema("pg_catalog") else self.token.word
+        word = "" if self.take_schema("pg_catalog") or self.take_schema("public") else self.token.word
         name = _TYPE_WORDS.get(word, self.name().text)
         if not word and name == "char":
             raise self.unsupported('type "char"')

@@ -13,9 +13,11 @@ from typing import Final, NamedTuple, cast
 
 from msgspec.structs import replace
 
+from stele.query.postgres import enums
+from stele.query.postgres.quoting import quote_ident
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, Invalid, unsupported
 from stele.query.syntax.tree import Node
-from stele.rules.declaration import PRECISION_MAX, Field, Subtype
+from stele.rules.declaration import PRECISION_MAX, Enum, Field, Subtype
 from stele.rules.sql_fields import sql_field
 from stele.rules.subtypes import LENGTH_MAX, SUBTYPES
 
@@ -89,15 +91,20 @@ SECOND_DIGITS = 6
 class Type(NamedTuple):
     """A PostgreSQL type.
 
-    `name` is as in pg_type, and `modifier` as in pg_attribute. An array has its elements' modifier.
+    `name` is as in pg_type, and `modifier` as in pg_attribute. An array has its elements' modifier and enum.
     """
 
     name: str
     modifier: int = -1
+    enum: Enum | None = None
+
+    @classmethod
+    def of_enum(cls, enum: Enum) -> Type:
+        return cls(f"enum_{enum.oid}", enum=enum)
 
     @property
     def oid(self) -> int:
-        return OIDS[self.name]
+        return enums.oid_of(self.name) or OIDS[self.name]
 
     @property
     def is_array(self) -> bool:
@@ -105,22 +112,24 @@ class Type(NamedTuple):
 
     @property
     def element(self) -> Type:
-        return Type(self.name.removeprefix("_"), self.modifier)
+        return Type(self.name.removeprefix("_"), self.modifier, self.enum)
 
     @property
     def array(self) -> Type:
         """The array type with this element type. Raises Invalid if this is already an array."""
         if self.is_array:
             raise unsupported("an array with several dimensions")
-        return Type("_text" if self.name == "unknown" else f"_{self.name}", self.modifier)
+        return Type("_text" if self.name == "unknown" else f"_{self.name}", self.modifier, self.enum)
 
     @property
     def bare(self) -> Type:
         """The type without its modifier: varchar for varchar(10)."""
-        return Type(self.name)
+        return Type(self.name, enum=self.enum)
 
     @property
     def category(self) -> str:
+        if self.enum and not self.is_array:
+            return "E"
         return "A" if self.is_array else LISTED[self.name][3] if self.name in LISTED else "U"
 
     @property
@@ -131,7 +140,7 @@ class Type(NamedTuple):
     @property
     def described(self) -> Type:
         """The type reported to clients: text or text[] if gateways have no binary format for this type."""
-        if self.name in OIDS or self.element.name == "oid":
+        if self.name in OIDS or self.element.name == "oid" or enums.oid_of(self.name):
             return self
         return TEXT.array if self.is_array else TEXT
 
@@ -156,7 +165,7 @@ class Type(NamedTuple):
         if self.is_array:
             return f"{self.element}[]"
         if self.name not in LISTED:
-            return self.name
+            return quote_ident(self.enum.name) if self.enum else self.name
         name, zone, rest = LISTED[self.name][2].partition(" with")
         arguments = f"({','.join(map(str, self.arguments))})" if self.arguments else ""
         return f"{name}{arguments}{zone}{rest}"
@@ -201,9 +210,13 @@ class Typed(NamedTuple):
 
 def type_named(name: str, arguments: Sequence[int] = (), at: int = 0) -> Type:
     """The type with a name in lower case, such as `int4`, `_text` or `double precision`. Raises Invalid."""
-    if name.startswith("_") and name in OIDS:
+    if name.startswith("_") and (name in OIDS or enums.oid_of(name)):
         return type_named(name[1:], arguments, at).array
     found = _ALIASES.get(name, name)
+    if found not in LISTED and (enum := enums.known(name)):
+        if arguments:
+            raise Invalid("42601", f'type modifier is not allowed for type "{name}"', at)
+        return Type.of_enum(enum)
     if found not in LISTED:
         raise unsupported(f'type "{name}"', at)
     match found, arguments:
@@ -246,6 +259,8 @@ _MIRRORING_FIELDS = {name: each.released_form for name, each in _FIELDS.items()}
 
 def of_field(field: Field) -> Type:
     """The type of a declared field. Objects are jsonb, as are arrays of anything but declared scalars."""
+    if isinstance(field.sql_type, Enum):
+        return Type.of_enum(field.sql_type)
     if field.sql_type:
         return _spelled(field.sql_type)
     if field.digits is not None:
@@ -273,6 +288,8 @@ def field_of(type_: Type, at: int) -> Field:
             return Field("DECIMAL", precision=precision, scale=scale)
         case ("numeric", (_, _)) | ("time" | "interval" | "inet" | "cidr", _):
             return sql_field(_spelling(type_))
+        case _ if type_.enum:
+            return sql_field(type_.enum)
         case _ if found is None:
             pass
         case "varchar" | "bpchar", (length,):

@@ -170,7 +170,7 @@ KEYWORDS = RESERVED | words(
 )
 """All keywords. Those that are not RESERVED can also be used as names."""
 
-DEFINING = words("CREATE ALTER DROP UNDROP COMMENT")
+DEFINING = words("CREATE ALTER DROP UNDROP COMMENT DO")
 """First words of statements that change tables and indexes."""
 
 _CHANGING = DEFINING | words("INSERT UPDATE FROM DELETE")
