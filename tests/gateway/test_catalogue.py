@@ -17,6 +17,7 @@ from stele.gateway.catalogue.messages import Contents, Request
 from stele.gateway.catalogue.rows import Rows
 from stele.gateway.catalogue.worker import Database, Worker
 from stele.rules.declaration import Declaration, Field, Reference
+from stele.rules.sql import Sql
 from stele.wire.ledgers import TableInfo
 
 NAMES = "SELECT tablename FROM pg_tables ORDER BY 1"
@@ -229,3 +230,12 @@ def test_only_active_tables_that_the_principal_may_read_are_listed_with_its_righ
             await catalogue.close()
 
     asyncio.run(run())
+
+
+def test_the_rows_of_unchanged_tables_are_built_once(monkeypatch):
+    built = []
+    monkeypatch.setattr("stele.gateway.catalogue.worker.Rows", lambda each: built.append(each) or Rows(each))
+    worker, renamed = Worker(), TableInfo("a", "a@1", "active", 1, sql=Sql(label="b"))
+    for _ in range(2):
+        assert worker.reply(request(NAMES, renamed)).answer.rows == [["b"]]
+    assert len(built) == 1

@@ -19,7 +19,15 @@ from stele.common.piped_child import send
 from stele.common.system import limit_memory
 from stele.gateway.catalogue.derived import add_derived
 from stele.gateway.catalogue.expressions import Names, Query
-from stele.gateway.catalogue.messages import NOT_SUPPORTED, Answer, CatalogueError, Column, Reply, Request
+from stele.gateway.catalogue.messages import (
+    NOT_SUPPORTED,
+    Answer,
+    CatalogueError,
+    Column,
+    Contents,
+    Reply,
+    Request,
+)
 from stele.gateway.catalogue.parsing import parsed
 from stele.gateway.catalogue.queries import COLUMNS, Queries
 from stele.gateway.catalogue.rows import Row, Rows
@@ -144,14 +152,17 @@ class Worker:
 
     def __init__(self) -> None:
         self._database: Database | None = None
+        self._contents: Contents | None = None
+        """The source of the database's rows, which themselves have labels in place of stored names."""
 
     def reply(self, request: Request) -> Reply:
         try:
             with interval_styles.planning_in(request.contents.settings.get("IntervalStyle", "postgres")):
                 if self._database is None:
                     self._database = Database(Rows(request.contents))
-                elif self._database.rows.contents != request.contents:
+                elif self._contents != request.contents:
                     self._database.show(Rows(request.contents))
+            self._contents = request.contents
             return Reply(self._database.answer(request))
         except CatalogueError as error:
             return Reply(None, error.sqlstate, error.message, error.is_unparsable)
