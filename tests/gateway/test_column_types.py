@@ -14,6 +14,7 @@ from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = pytest.mark.system
 
+USUAL = ("time", "interval", "inet", "numeric(65,30)")
 VALUES = {
     "time": ["9:00", "10:00:00.50", "23:59:59.999999", "10:00", "09:00:00.000", "12:01 am"],
     "time(2)": ["9:00:00.005", "9:00:00.01", "2000-01-01 08:00:00+02"],
@@ -52,7 +53,9 @@ def judged(sql, postgres):
         yield run
 
 
-@pytest.mark.parametrize("kind", VALUES)
+@pytest.mark.parametrize(
+    "kind", [each if each in USUAL else pytest.param(each, marks=pytest.mark.extended) for each in VALUES]
+)
 def test_a_column_holds_compares_and_sorts_its_values(judged, sql, kind):
     first, second, *_ = texts = [f"'{each}'" for each in VALUES[kind]]
     rows = ", ".join(f"({number}, {each})" for number, each in enumerate([*texts, "NULL"]))
@@ -230,3 +233,35 @@ def test_equal_intervals_do_not_get_around_a_unique_index(judged, sql, ledger):
     sql("ALTER TABLE t ALTER s TYPE interval USING s::interval")
     sql("ALTER TABLE t ADD UNIQUE (s)")
     assert outcome(sql, "INSERT INTO t (id, s) VALUES (9, '24:00')") == "23505"
+
+
+@pytest.mark.extended
+def test_changes_of_type_and_foreign_keys(judged):
+    changes = {
+        "a": ["time(0)", "interval", "text", "time USING a::time", "time(3)"],
+        "b": ["inet USING b::inet", "cidr", "inet", "varchar(40)"],
+        "c": ["numeric(65,30)", "numeric(50,25)", "numeric(40,1)", "numeric", "numeric(65,30)"],
+    }
+    judged(
+        "CREATE TABLE t (id int PRIMARY KEY, a time, b text, c numeric(10,2))",
+        "CREATE INDEX ON t (c)",
+        "INSERT INTO t VALUES (1, '9:00:00.6', '10.0.0.1/8', 1.25), (2, '10:00', '0::1', -3)",
+        *[
+            each
+            for column, kinds in changes.items()
+            for kind in kinds
+            for each in (
+                f"ALTER TABLE t ALTER {column} TYPE {kind}",
+                "SELECT * FROM t WHERE c < 2 ORDER BY id",
+            )
+        ],
+        "CREATE TABLE p (a time, b inet, c numeric(65,30), PRIMARY KEY (a, b, c))",
+        "CREATE TABLE c (a time, b inet, c numeric(65,30))",
+        "ALTER TABLE c ADD FOREIGN KEY (a, b, c) REFERENCES p ON DELETE CASCADE",
+        "INSERT INTO p VALUES ('9:00', '::1/64', 1e18 - 0.25), ('9:00', '::1', 1e18 - 0.5)",
+        "SELECT sum(c), avg(c), sum(c * c), variance(c) FROM p",
+        "INSERT INTO c SELECT * FROM p",
+        "INSERT INTO c VALUES ('9:00', '::1', 1)",
+        "DELETE FROM p WHERE b = '0::1/128'",
+        "SELECT * FROM c",
+    )
