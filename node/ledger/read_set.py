@@ -83,6 +83,8 @@ class ReadSet:
         """The keys and ranges read, by (table, index). The index is None for reads by document key."""
         self.unstored: Collection[tuple[str, str | None]] = ()
         """The tables and indexes that the transaction itself creates. Reads of them are not added."""
+        self.edits = 0
+        """How many reads were added, including repeated ones."""
         self.entries = 0
         self.size_bytes = 0
         """The size of the conditions in a command, and the approximate memory use."""
@@ -118,6 +120,15 @@ class ReadSet:
         self._change(table, index, _Reads.add_range, low, high)
         self._check_size()
 
+    def update(self, other: ReadSet) -> None:
+        """Add all reads of another set. Raises TransactionTooLarge."""
+        for (table, index), reads in other._reads.items():
+            for low, high in reads.ranges:
+                self._change(table, index, _Reads.add_range, low, high)
+            for key in reads.keys:
+                self._change(table, index, _Reads.add_key, key)
+        self._check_size()
+
     def conditions(self) -> tuple[Condition, ...]:
         """The conditions that nothing in the read set has changed since `read_seq`."""
         found: list[Condition] = []
@@ -135,6 +146,7 @@ class ReadSet:
             return
         if (reads := self._reads.get((table, index))) is None:
             reads = self._reads[table, index] = _Reads(table, index)
+        self.edits += 1
         entries, size_bytes = len(reads), reads.size_bytes
         change(reads, *arguments)
         self.entries += len(reads) - entries

@@ -1,8 +1,8 @@
 """Open interactive transactions, on the leader.
 
 A session is an open transaction, and its id is the transaction's id. It holds no RocksDB snapshot, only its
-read set, its writes and short advisory locks (turns.py). All sessions end when this node gains or loses the
-leadership, because another leader may have told clients that their transactions will never be committed.
+read set, its writes and its locks (turns.py, row_locks.py). All sessions end when this node gains or loses
+the leadership, because another leader may have told clients that their transactions will never be committed.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from operator import attrgetter
 from consensus.replica import Replica
 from node.ledger.committer import Overloaded
 from node.ledger.read_set import ReadSet, TransactionTooLarge
+from node.ledger.row_locks import Lines
 from node.ledger.transaction import Key, Transaction
 from node.ledger.turns import Turns
 from storage.commands import Transact
@@ -89,6 +90,7 @@ class Sessions:
         """The open sessions by transaction id, in the order of their last use."""
         self._expired: dict[bytes, None] = {}
         self.turns = Turns()
+        self.locked_rows: Lines = {}
         self._size_bytes = 0
         self._sweep: asyncio.TimerHandle | None = None
         replica.on_leadership(lambda leads: self._end_all())
@@ -171,7 +173,8 @@ class Sessions:
             self.end_turns(session.transaction)
 
     def end_turns(self, transaction: Transaction) -> None:
-        """Remove a transaction permanently from the queues for contended documents."""
+        """Remove a transaction permanently from the queues for contended documents and locked rows."""
+        transaction.locks.end()
         if transaction.waiter is not None:
             self.turns.release(transaction.waiter)
 

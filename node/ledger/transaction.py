@@ -23,7 +23,9 @@ from node.ledger.overlays import Corrections, Matching, Ordered, SurveyedKeys, S
 from node.ledger.pending import Definition, Pending, PendingView, Writes, Written
 from node.ledger.planned import definition_condition
 from node.ledger.read_set import ReadSet, TransactionTooLarge
+from node.ledger.row_locks import RowLocks
 from node.ledger.savepoints import OF_DEFINITION, OF_STATEMENT, Savepoints, Totals
+from node.ledger.script import SavepointStep, Script
 from node.ledger.transaction_size import DECLARED_VALUES_MAX, TOO_MANY_VALUES, excess_work, work_of_row
 from node.ledger.turns import FOUND_ENTRIES_MAX, Waiter
 from node.stamps import Stamps
@@ -132,11 +134,15 @@ class Transaction:
         Its snapshot may then advance, as long as all that it has read is unchanged.
         """
         self.waiter = Waiter() if queues else None
+        self.locks, self.script = RowLocks(), Script()
+        self._edits = 0
         self.key = key
         self.replayed_seq = None if key is None else key.committed_seq
         """In a replay, the block that the idempotency key has already committed."""
         self.replayed_numbers: dict[tuple[str, str], list[int]] = {}
         """In a retry of a committed transaction: its serial numbers still to reissue, by (table, column)."""
+        self.taken_numbers: dict[tuple[str, str], list[int]] | None = None
+        """Collects the serial numbers of a statement that runs `apart`."""
         self.writes_last = False
         """Whether all writes share one block after the definitions, which then must not change columns."""
         self.step = -1
@@ -302,7 +308,8 @@ class Transaction:
         if self._pending.steps:
             copied = sum(len(rows) for each in self._pending.validated for rows in each.written.values())
             writes_size_bytes += _COPIED_WRITE_SIZE_BYTES * copied
-        return self._size_bytes + writes_size_bytes + self._reads.size_bytes + self.savepoints.size_bytes
+        kept_size_bytes = self.savepoints.size_bytes + self.script.size_bytes
+        return self._size_bytes + writes_size_bytes + self._reads.size_bytes + kept_size_bytes
 
     @property
     def tables_read(self) -> Collection[str]:
@@ -315,6 +322,41 @@ class Transaction:
     @property
     def reads(self) -> ReadSet:
         return self._reads
+
+    @property
+    def edits(self) -> int:
+        """A number that grows with each read, write and statement."""
+        return self._edits + self._reads.edits
+
+    @property
+    def may_move(self) -> bool:
+        """Whether the snapshot may advance. Definitions have provisional numbers that follow it."""
+        return self.waiter is not None and not (self._pending.tables or self._pending.restarts)
+
+    @contextmanager
+    def apart(
+        self, reads: ReadSet, numbers: Mapping[tuple[str, str], list[int]]
+    ) -> Iterator[dict[tuple[str, str], list[int]]]:
+        """Add the reads of the `with` block to `reads` alone, and yield the serial numbers that it takes.
+
+        The counters first give out `numbers` again.
+        """
+        earlier, self._reads, self.taken_numbers = self._reads, reads, {}
+        self.replayed_numbers = {place: each[::-1] for place, each in numbers.items()}
+        try:
+            yield self.taken_numbers
+        finally:
+            self._reads, self.taken_numbers, self.replayed_numbers = earlier, None, {}
+
+    def take_over(self, other: Transaction) -> None:
+        """Adopt the snapshot, reads and writes of a repetition of this transaction."""
+        self.restart(other.snapshot, other._reads)
+        self.script, self._edits, self.deferrals = other.script, other._edits, other.deferrals
+        self.savepoints, self._writes, self._replaced = other.savepoints, other._writes, other._replaced
+        self._statements, self._size_bytes = other._statements, other._size_bytes
+        self._table_ids = other._table_ids
+        self._work_of_row |= other._work_of_row
+        self.hidden_tables |= other.hidden_tables
 
     def restart(self, view: View, reads: ReadSet) -> None:
         """Replace the snapshot and the read set. Everything in `reads` must be unchanged in `view`."""
@@ -570,6 +612,9 @@ class Transaction:
 
     def set_savepoint(self, number: int) -> None:
         """Set a savepoint, and release those with this number or a higher one."""
+        if number < OF_DEFINITION:
+            self.script.add(SavepointStep(number, is_rollback=False))
+            self.locks.at_savepoints[number] = len(self.locks.claims)
         counts = len(self._table_ids), len(self._statements), self._writes.mark()
         self.savepoints.set(
             number, Totals(*counts, self._size_bytes, self._replaced, self._pending, self.deferrals)
@@ -582,6 +627,9 @@ class Transaction:
         """
         if (savepoint := self.savepoints.take(number)) is None:
             return False
+        if number < OF_DEFINITION:
+            self.script.add(SavepointStep(number, is_rollback=True))
+            self.locks.release(self.locks.at_savepoints[number])
         tables, statements, mark, self._size_bytes, self._replaced, self.pending, self.deferrals = (
             savepoint.totals
         )
@@ -600,6 +648,7 @@ class Transaction:
 
         Deleting a missing document does nothing.
         """
+        self._edits += 1
         if table not in self._table_ids or table not in self._declarations:
             self._table_ids[table] = self._open_table(table)
         before = self._writes.payloads(table).get(key)
@@ -643,6 +692,7 @@ class Transaction:
         `text` is the statement without its data values. `sent` is a canonical JSON array of the original
         statement and its parameters.
         """
+        self._edits += 1
         self._statements.append((text, sent))
         self.grow(len(text) + len(sent))
 

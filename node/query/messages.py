@@ -15,7 +15,7 @@ from stele.query.plan.observed import Observed
 from stele.query.plan.past import Past
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.schema import SchemaChange, Table
-from stele.wire.postgres import DEFAULT_STYLE, DEFAULT_ZONE, LastNumbers, dialect_members
+from stele.wire.postgres import DEFAULT_STYLE, DEFAULT_ZONE, LastNumbers, Waits, dialect_members
 
 
 class Postgres(msgspec.Struct, frozen=True):
@@ -111,6 +111,9 @@ class StatementRequest(msgspec.Struct, frozen=True, tag=True):
     numbers: LastNumbers | None = None
     """The session's numbers, for currval and lastval."""
 
+    waits: Waits | None = None
+    """Set if the statement locks its rows, and its transaction is refreshed."""
+
 
 class Wants(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: a request for documents."""
@@ -165,6 +168,15 @@ class Write(msgspec.Struct, frozen=True):
     """Whether the leader has added it, as the action of a foreign key."""
 
 
+class RowLock(msgspec.Struct, frozen=True):
+    """A row that a query with FOR UPDATE or FOR SHARE has returned."""
+
+    table: str
+    key: str
+    is_shared: bool
+    may_wait: bool
+
+
 class Answer(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: the last rows, a line of JSON each, and the changes to commit.
 
@@ -196,6 +208,8 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
 
     restarted: tuple[str, ...] = ()
     """The tables whose counters TRUNCATE restarts. The node adds them."""
+
+    locks: list[RowLock] = []
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from node import limits
 from node.access.roles import Principal, require
 from node.ledger.committer import Submit
-from node.ledger.transaction import Transaction
+from node.ledger.transaction import Key, Transaction
 from node.ledger.transaction_size import new_read_set
 from node.problems import Problem, idempotency_key_refused
 from node.query.execution import codec_named
@@ -25,6 +25,7 @@ from node.service.key_actions import KeyActions
 from node.service.query_progress import Report, reporting
 from node.service.query_workers import AllTables, QueryWorkers, TakeRows
 from node.service.referencing import acted_tables, check_actions
+from node.service.refreshing import Refreshing
 from node.service.schema.changes import OVERTAKEN, SchemaChanges, row_of, show_block
 from node.service.schema.claims import SchemaClaims
 from node.service.sender import Sender
@@ -63,7 +64,7 @@ from stele.wire.postgres import Description, LastNumbers, command_tag
 from storage.apply.moving import stopped_by
 from storage.errors import LedgerImporting
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
-from storage.outcomes import Committed, LedgerChanged, Refused
+from storage.outcomes import Committed, LedgerChanged, Outcome, Refused
 from storage.view import View
 
 STATEMENT_RUNS_UNLOCKED = 2
@@ -286,7 +287,7 @@ class Statements:
 
         def run(statement: str, former: TableEntry | None = None) -> Awaitable[Answer]:
             postgres = ask.postgres and replace(ask.postgres, parameter_types=())
-            step = replace(ask, statement=statement, parameters=[], postgres=postgres)
+            step = replace(ask, statement=statement, parameters=[], postgres=postgres, waits=None)
             return self._run(sender, transaction, step, former)
 
         change = found.schema_change
@@ -362,6 +363,10 @@ class Statements:
             if reads.sender.import_id() != state.row.id:
                 raise LedgerImporting(state.name)
 
+    def _refreshing(self, sender: Sender, transaction: Transaction) -> Refreshing:
+        evaluate, apply = partial(self._evaluate_in, sender), partial(self._apply, sender)
+        return Refreshing(self.writer, sender, transaction, evaluate, apply)
+
     async def _run(
         self,
         sender: Sender,
@@ -369,30 +374,61 @@ class Statements:
         ask: StatementRequest,
         former: TableEntry | None = None,
     ) -> Answer:
-        async def read() -> Answer:
-            reads = StatementReads(sender, self.views, transaction.view, transaction, self.schema.counters)
-            with reads.tables(ask.statement) as tables:
-                if former is not None:
-                    return await self.evaluate(reads, _converting(tables, former), _in_one_page(ask))
-                return await self.evaluate(reads, tables, _in_one_page(ask), _all_tables(reads))
-
+        if ask.waits is not None and transaction.may_move:
+            return await self._refreshing(sender, transaction).run(ask, ask.waits)
+        read = partial(self._evaluate_in, sender, transaction, ask, former)
         found = await self.writer.read_in_turn(
             transaction, sender.principal, read, unless_gone=sender.unless_gone
         )
+        await self._apply(sender, transaction, ask, found)
+        return found
+
+    async def _evaluate_in(
+        self,
+        sender: Sender,
+        transaction: Transaction,
+        ask: StatementRequest,
+        former: TableEntry | None = None,
+    ) -> Answer:
+        reads = StatementReads(sender, self.views, transaction.view, transaction, self.schema.counters)
+        with reads.tables(ask.statement) as tables:
+            if former is not None:
+                return await self.evaluate(reads, _converting(tables, former), _in_one_page(ask))
+            return await self.evaluate(reads, tables, _in_one_page(ask), _all_tables(reads))
+
+    async def _apply(
+        self, sender: Sender, transaction: Transaction, ask: StatementRequest, found: Answer
+    ) -> None:
         await sender.check()
         check_permissions(sender.principal, transaction)
         if ask.postgres is not None:
             _check_write_once(transaction, found.writes)
             check_actions(transaction, found.writes)
         if found.schema_change is not None:
-            return found
+            return
         with nullcontext() if ask.postgres is None else transaction.unless_full():
             for each in found.writes:
                 transaction.write(each.table, each.key, each.document)
             for table in found.restarted:
                 await self.schema.counters.restart_all(transaction, table)
             _record(transaction, ask, found)
-        return found
+
+    async def commit_open(
+        self, sender: Sender, tx: bytes, transaction: Transaction, signed: Signatures, context: bytes
+    ) -> Outcome | None:
+        """As `SchemaChanges.commit_open`. After a conflict, a gateway's transaction is refreshed."""
+        refreshing = self._refreshing(sender, transaction)
+
+        async def refresh() -> bool:
+            is_moved = await refreshing.refresh()
+            if is_moved:
+                await KeyActions(self.writer, sender.principal, transaction).before_commit()
+            return is_moved
+
+        may_repeat = transaction.may_move and transaction.script.steps and not signed
+        return await self.schema.commit_open(
+            sender, tx, transaction, signed, context, refresh if may_repeat else None
+        )
 
     async def commit(self, sender: Sender, ask: StatementRequest, wanted: Commit) -> Done:
         """Run a statement, and commit its writes as one block.
@@ -415,7 +451,8 @@ class Statements:
                     return await self._repeated(sender, ledger, before, ask)
                 # Under a lock, the holder of a turn could not commit.
                 view, read_set = self.views.store.view(ledger), new_read_set(self.views.store)
-                transaction = Transaction(view, queues=not runs.tables_to_lock, reads=read_set)
+                key = None if repeat_key is None or ask.waits is None else Key(repeat_key, digest)
+                transaction = Transaction(view, queues=not runs.tables_to_lock, key=key, reads=read_set)
                 stack.callback(self.writer.sessions.end_turns, transaction)
                 sender.shows(transaction.view.ledger_id, transaction.read_seq)
                 with runs.running(transaction):

@@ -67,6 +67,9 @@ FORWARDED_IDS_MAX = 65_536
 TURNS_PER_READ_MAX = 4
 """How often one read of a transaction may queue for a contended document and then be retried."""
 
+COMMIT_ATTEMPTS_MAX = 16
+"""How often the commit of a transaction is submitted, if a refresh resolves each conflict."""
+
 VALIDATION_RESTARTS_MAX = 3
 """The most restarts of a restored table's validation. Deletes in a referenced table cause a restart."""
 
@@ -468,7 +471,7 @@ class Writer:
                 self.sessions.end_turns(transaction)  # It must not see what its own key has committed.
                 return found
             is_redefined = newest.table_use(CATALOGUE_TABLE).last_seq > view.seq
-            if is_redefined and (earlier or not transaction.only_reads):
+            if not transaction.may_move or (is_redefined and (earlier or not transaction.only_reads)):
                 return found  # Its earlier reads and writes rely on the definitions of its snapshot.
             if newest.seq == view.seq and turns.needed(waiter, ledger, added) is None:
                 return found
@@ -541,9 +544,11 @@ class Writer:
         principal: Principal,
         signed: Signatures,
         context: bytes = b"",
+        refresh: Callable[[], Awaitable[bool]] | None = None,
     ) -> Outcome | None:
         """Commit and end an open transaction; return its outcome, or None if it has only read.
 
+        After a conflict, the commit is repeated if `refresh` has moved the transaction to the newest block.
         A replay gets the outcome of the first commit. Raises Problem (forbidden, idempotency-key-reused), and
         what Committer.submit raises.
         """
@@ -554,13 +559,25 @@ class Writer:
         if transaction.only_reads:
             self.sessions.end(tx)
             return None
-        newest = self.store.view(transaction.view.ledger)
-        draft = transaction.draft(principal.name, self.stamps, signed, newest)
-        command = await self.prepare(draft, (tx, self.stamps.now_us()), context=context)
+        ledger, attempt, outcome = transaction.view.ledger, tx, None
+        if transaction.waiter is not None:
+            transaction.waiter.is_committing = True
         try:
-            outcome = await self.submit_prepared(command, turn=transaction)
-        except (CommitUnknown, asyncio.CancelledError):
-            self.sessions.end(tx)
+            for left in reversed(range(COMMIT_ATTEMPTS_MAX)):
+                draft = transaction.draft(principal.name, self.stamps, signed, self.store.view(ledger))
+                stamp = attempt, self.stamps.now_us()
+                command, outcome = await self.write(draft, stamp, context=context, turn=None)
+                is_conflict = isinstance(outcome, Refused) and outcome.reason in CONFLICTS
+                if not (is_conflict and left and refresh and await refresh()):
+                    break
+                attempt = self.next_attempt(ledger, attempt)
+            self.sessions.end_turns(transaction)
+            if isinstance(outcome, Refused):
+                await self.sessions.refuse(transaction, command, outcome.condition)
+        except BaseException as error:
+            self.sessions.end_turns(transaction)
+            if outcome is not None or isinstance(error, CommitUnknown | asyncio.CancelledError):
+                self.sessions.end(tx)  # Otherwise, the client may repeat its request.
             raise
         self.sessions.end(tx)
         return explained(outcome, command, transaction) if isinstance(outcome, Refused) else outcome
@@ -610,6 +627,15 @@ def _next_attempt_id(tx: bytes) -> bytes:
     """The id of the next attempt after the transaction with this id was refused."""
     number, random = int.from_bytes(tx, "big"), (1 << 62) - 1
     return (number & ~random | (number + 1) & random).to_bytes(16, "big")
+
+
+def is_attempt(tx: bytes, first_tx: bytes) -> bool:
+    """Whether an id is that of the open transaction `first_tx`, or of a later attempt to commit it."""
+    for _ in range(COMMIT_ATTEMPTS_MAX):
+        if tx == first_tx:
+            return True
+        first_tx = _next_attempt_id(first_tx)
+    return False
 
 
 def committed(outcome: Outcome) -> Committed:

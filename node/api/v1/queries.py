@@ -44,9 +44,11 @@ from stele.wire.postgres import (
     DIALECT,
     NOW_HEADER,
     USER_HEADER,
+    WAITS_HEADER,
     Description,
     LastNumbers,
     TextRows,
+    Waits,
 )
 from stele.wire.query_time import PROGRESS
 from storage.commands import SignedOperation
@@ -265,7 +267,15 @@ def ask_of(call: Call, body: QueryBody, timeout_s: float | None = None) -> State
         user=stated if stated and call.principal.name == ANONYMOUS.name else call.principal.name,
         ledger=call.names[0],
         reads_all_digits=is_python_client(call) or call.header("User-Agent") == "stele-console",
+        waits=None if postgres is None else _waits_of(call),
     )
+
+
+def _waits_of(call: Call) -> Waits | None:
+    try:
+        return msgspec.json.decode(call.request.headers.get(WAITS_HEADER, "null"), type=Waits | None)
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise Problem("invalid-header", f"{WAITS_HEADER} cannot be read: {error}") from error
 
 
 def signatures_of(signed: Iterable[SignedDocument]) -> Signatures:

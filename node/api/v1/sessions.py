@@ -48,14 +48,13 @@ from node.query.messages import Write
 from node.service.authors import principal_in
 from node.service.key_actions import KeyActions
 from node.service.referencing import acted_tables
-from node.service.schema.changes import SchemaChanges
 from node.service.schema.declaring import CHECK_TIMEOUT_S
 from node.service.stale_values import without_stale_values
 from node.service.statement_tables import tables_of
 from node.service.statements import Statements
 from node.service.stored_refusals import with_names
 from node.service.views import check_complete
-from node.service.writer import Writer, committed, refusal
+from node.service.writer import Writer, committed, is_attempt, refusal
 from stele.format.names import table_name
 from stele.format.times import format_time
 from stele.rules.errors import ConstraintViolated
@@ -558,7 +557,7 @@ async def roll_back_session(
     ),
 )
 async def commit_session(
-    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions, changes: SchemaChanges
+    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions, statements: Statements
 ) -> WholeAnswer[SessionCommitted]:
     """Commit a transaction, if nothing that it has read has changed since.
 
@@ -569,7 +568,7 @@ async def commit_session(
     tx = transactions.id_of(call)
     body, _ = await bodies.parse(call, CommitBody)
     signed, context = signatures_of(body.signed), sent_context(call)
-    is_replay = False
+    is_replay, sender = False, transactions.sender(call)
     try:
         async with transactions.of(call, query) as transaction:
             call.is_postgres = transaction.postgres_now_us is not None
@@ -580,7 +579,7 @@ async def commit_session(
                 raise
             shown = transaction.view.ledger_id, transaction.read_seq
             is_replay = transaction.key is not None and transaction.key.committed_seq is not None
-            outcome = await changes.commit_open(transactions.sender(call), tx, transaction, signed, context)
+            outcome = await statements.commit_open(sender, tx, transaction, signed, context)
             if not isinstance(outcome, Refused):  # A repeated refusal could not name the block.
                 call.shows(*shown)
     except (SessionUnknown, SessionExpired):
@@ -594,7 +593,7 @@ async def commit_session(
         problem = refusal(_begin_again(outcome), tx)
         raise with_names(problem, writer.store, call.names[0]) if call.is_postgres else problem
     seq = committed(outcome).seq
-    if not is_replay and writer.store.journal(call.names[0]).block(seq).commit().tx != tx:
+    if not is_replay and not is_attempt(writer.store.journal(call.names[0]).block(seq).commit().tx, tx):
         detail = "another transaction with this idempotency key was committed meanwhile; begin again"
         raise Problem("condition-failed", detail)
     response = answer(_committed(call, writer.store, seq))

@@ -156,7 +156,13 @@ class SchemaChanges:
         return outcome
 
     async def commit_open(
-        self, sender: Sender, tx: bytes, transaction: Transaction, signed: Signatures, context: bytes = b""
+        self,
+        sender: Sender,
+        tx: bytes,
+        transaction: Transaction,
+        signed: Signatures,
+        context: bytes = b"",
+        refresh: Callable[[], Awaitable[bool]] | None = None,
     ) -> Outcome | None:
         """Commit and end an open transaction, with or without definitions, as `Writer.commit_open`."""
         if not transaction.pending.steps:
@@ -165,7 +171,7 @@ class SchemaChanges:
             except Problem:
                 self.writer.sessions.end(tx)
                 raise
-            return await self.writer.commit_open(tx, transaction, sender.principal, signed, context)
+            return await self.writer.commit_open(tx, transaction, sender.principal, signed, context, refresh)
         is_over = True
         transaction.savepoints.release(0)  # The validations now rely on all of its writes.
         try:

@@ -93,6 +93,8 @@ class Counters:
         found = [repeated.pop() for _ in range(min(count, len(repeated)))]
         if len(found) < count:
             found += await self._advance(transaction, table, column, count - len(found))
+        if transaction.taken_numbers is not None:
+            transaction.taken_numbers.setdefault((table, column), []).extend(found)
         return found
 
     async def _advance(self, transaction: Transaction, table: str, column: str, count: int) -> range:
@@ -223,10 +225,10 @@ class Counters:
     def _repeated(self, transaction: Transaction, table: str, column: str) -> list[int]:
         """The serial values that a replayed transaction has yet to take over from its original commit.
 
-        The largest value is first. Empty if the transaction is not a replay.
+        The largest value is first. Outside a replay, these are the values of a statement's earlier run.
         """
         if (seq := transaction.replayed_seq) is None:
-            return []
+            return transaction.replayed_numbers.get((table, column), [])
         if (table, column) not in transaction.replayed_numbers:
             before, store = transaction.view, self._writer.store
             journal, after = store.journal(before.ledger), store.view(before.ledger, seq)

@@ -40,6 +40,8 @@ from stele.query.postgres.syntax import Query
 from stele.query.postgres.write_parser import Write
 from stele.wire import postgres as wire
 
+_may_lock = re.compile(r"\b(?:update|share)\b", re.IGNORECASE).search
+
 
 class Executor:
     """Prepares, describes and runs statements. Methods raise the errors in EXPECTED."""
@@ -201,6 +203,7 @@ class Executor:
         prepared, transactions = portal.statement, self._transactions
         statement, timeout_s = self._statement(prepared, portal.parameters), self._settings.query_timeout_s
         is_cosigned = self._settings[COSIGNED] == "on" and prepared.verb != "EXPLAIN"
+        is_alone = is_alone and (is_cosigned or not _locks_rows(prepared))
         if self._settings["transaction_read_only"] == "on" and _locks_rows(prepared):
             raise Refusal("25006", "cannot execute SELECT FOR UPDATE or FOR SHARE in a read-only transaction")
         portal.sent, portal.is_cosigned = statement, is_cosigned
@@ -218,7 +221,9 @@ class Executor:
             if is_alone:
                 parts = self._statements.run(statement, timeout_s=timeout_s)
             else:
-                parts = transactions.of_ledger().run(statement)
+                parts = (transactions.lock if _may_lock(prepared.text) else transactions.of_ledger().run)(
+                    statement
+                )
             async with aclosing(parts):
                 async for part in parts:
                     yield part
@@ -273,9 +278,9 @@ class Executor:
                 _check_unchanged(
                     portal.statement, _columns((await self._transactions.describe(statement)).columns)
                 )
-            part = await transactions.run_alone(statement)
-            portal.is_committed = True
-            return part
+            if (part := await transactions.run_alone(statement)) is not None:
+                portal.is_committed = True
+                return part
         return await transactions.write(statement, is_insert=portal.statement.verb == "INSERT")
 
     def _batch(self, part: Part) -> Batch:
@@ -332,9 +337,7 @@ def _syntax(prepared: Prepared) -> Query | Write:
 
 
 def _locks_rows(prepared: Prepared) -> bool:
-    return bool(re.search(r"\b(?:update|share)\b", prepared.text, re.IGNORECASE)) and locks_table(
-        _syntax(prepared)
-    )
+    return bool(_may_lock(prepared.text)) and locks_table(_syntax(prepared))
 
 
 def _is_selection(prepared: Prepared) -> bool:

@@ -172,6 +172,8 @@ class Settings:
         }
         self.values = Values(self._initial, self._initial)
         self._reported: Mapping[str, str] = {}
+        self._chosen: set[str] = set()
+        """The settings of the isolation level that the client has set."""
 
     def __getitem__(self, name: str) -> str:
         return self.values.current[name]
@@ -184,6 +186,12 @@ class Settings:
     def formats(self) -> tuple[str, str]:
         """The time zone and the style of intervals, which decide how nodes print values."""
         return self["TimeZone"], self["IntervalStyle"]
+
+    @property
+    def keeps_snapshot(self) -> bool:
+        """Whether queries must not see later commits. The default level is only shown as serializable."""
+        is_strict = bool(self._chosen) and self["transaction_isolation"] in ISOLATION_LEVELS[:2]
+        return is_strict or self[COSIGNED] == "on"
 
     def duration_s(self, name: str) -> float | None:
         """The value of a timeout setting in seconds, or None for no limit."""
@@ -218,6 +226,8 @@ class Settings:
         if name not in current and len(current) >= len(_KNOWN) + SETTINGS_MAX:
             raise Refusal(LIMIT_EXCEEDED, f"a connection may have {SETTINGS_MAX} settings of its own")
         change = {name: value}
+        if name.endswith("transaction_isolation"):
+            self._chosen.add(name)
         if name == "statement_timeout":
             change[HAS_TIMEOUT] = self._initial[HAS_TIMEOUT] if text is None else "on"
         if not is_local and name not in OF_TRANSACTION:
@@ -258,6 +268,7 @@ class Settings:
 
     def end_transaction(self, values: Values) -> None:
         self.values = Values(values.lasting, values.lasting)
+        self._chosen.discard("transaction_isolation")
 
     def end_startup(self) -> None:
         """Make the present values those that RESET restores."""

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping
+from contextlib import aclosing
 
 from pygwire import TransactionStatus
 
 from stele.client.errors import SteleError, TransactionEnded
-from stele.client.queries.postgres import Part, PostgresStatements, PostgresTransaction, Statement
+from stele.client.queries.postgres import (
+    Part,
+    PostgresStatements,
+    PostgresTransaction,
+    Statement,
+    sqlstate_of,
+)
 from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.gateway.advisory_locks import AdvisoryLocks
 from stele.gateway.cancellation import Cancellation
@@ -19,10 +26,13 @@ from stele.gateway.savepoints import Savepoint, Savepoints, too_many_savepoints
 from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire.ledgers import TableInfo
-from stele.wire.postgres import Description
+from stele.wire.postgres import LOCK_NOT_AVAILABLE, Description, Waits
 
 NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
+ALONE_WAIT_S_MAX = 0.5
+"""How long a write waits for a row outside a transaction, where nothing can interrupt it."""
+
 _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
 
 
@@ -61,6 +71,14 @@ class Transactions:
         """Whether the open ledger transaction may have definitions, which only it can show."""
         self._tables: list[TableInfo] | None = None
         """Its tables, until its next definition or rollback to a savepoint."""
+        self._is_alone = False
+        statements.waits = self._waits
+
+    def _waits(self) -> Waits:
+        timeout_s = self._settings.duration_s("lock_timeout")
+        if self._is_alone:
+            timeout_s = min(timeout_s or ALONE_WAIT_S_MAX, ALONE_WAIT_S_MAX)
+        return Waits(timeout_s, self._settings.keeps_snapshot)
 
     @property
     def in_block(self) -> bool:
@@ -179,11 +197,29 @@ class Transactions:
         source = self.of_ledger() if self.has_defined else self._statements
         return await source.describe(text, parameter_types, time_zone=time_zone)
 
-    async def run_alone(self, write: Statement) -> Part:
-        """Commit a statement as a transaction of its own."""
-        with self._cancellation.committing(is_last=True):
-            [part] = [each async for each in self._statements.run(write)]
+    async def run_alone(self, write: Statement) -> Part | None:
+        """Commit a statement as a transaction of its own. None if it must wait in an open transaction."""
+        self._is_alone = True
+        try:
+            with self._cancellation.committing(is_last=True):
+                [part] = [each async for each in self._statements.run(write)]
+        except SteleError as error:
+            if sqlstate_of(error) != LOCK_NOT_AVAILABLE:
+                raise
+            return None
+        finally:
+            self._is_alone = False
         return part
+
+    async def lock(self, query: Statement) -> AsyncGenerator[Part, None]:
+        """Run a query that locks rows, so that a rollback to a savepoint releases them."""
+        number = self._savepoints.number_to_set(self._written)
+        async with aclosing(self.of_ledger().run(query, savepoint=number)) as parts:
+            async for part in parts:
+                if number is not None:
+                    self._savepoints.mark(number, self._uncommitted.copy())
+                    number = None
+                yield part
 
     async def write(self, statement: Statement, *, is_insert: bool = False) -> Part:
         """Run a write statement in the transaction, and return its result.

@@ -20,12 +20,16 @@ USER_HEADER: Final = "Stele-User"
 NOW_HEADER: Final = "Stele-Now"
 """The header that fixes now() across several requests, in microseconds since 1970."""
 
+WAITS_HEADER: Final = "Stele-Waits"
+"""The header with which a gateway asks for locks on rows. Its value is the JSON of Waits."""
+
 SERIALIZATION_FAILURE: Final = "40001"
 """Nothing was written, and running the transaction again may help."""
 
 OUTCOME_UNKNOWN: Final = "08007"
 """The write may have been committed. Not 40003, because programs retry after the whole class 40."""
 
+LOCK_NOT_AVAILABLE: Final = "55P03"
 QUERY_CANCELED: Final = "57014"
 PARTLY_COMMITTED: Final = "25000"
 IN_TRANSACTION: Final = "25001"
@@ -61,6 +65,13 @@ class LastNumbers(Response, frozen=True):
 
     current: dict[str, str]
     last: str
+
+
+class Waits(Response, frozen=True):
+    """`timeout_s` is lock_timeout. With `keeps_snapshot`, only writes and locks move a transaction."""
+
+    timeout_s: float | None = None
+    keeps_snapshot: bool = False
 
 
 class TextRows(Response, frozen=True):

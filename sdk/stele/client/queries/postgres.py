@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Iterator, Sequence
+from collections.abc import AsyncGenerator, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack, aclosing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple, TypeVar
@@ -50,9 +50,11 @@ from stele.wire.postgres import (
     OUTCOME_UNKNOWN,
     PAGE_RULE,
     SERIALIZATION_FAILURE,
+    WAITS_HEADER,
     Column,
     Description,
     TextRows,
+    Waits,
     dialect_members,
     sqlstate_of_problem,
 )
@@ -137,12 +139,15 @@ class PostgresStatements:
     now_us: int | None = None
     """If set, the now() of writes and of new transactions."""
     numbers: SessionNumbers = field(default_factory=SessionNumbers)
+    waits: Callable[[], Waits] | None = None
+    """If set, statements lock their rows, and wait as it says."""
 
-    def dated(self, request: Request) -> Request:
-        """Add the header that fixes the value of now() to a request, if `now_us` is set."""
-        if self.now_us is None:
-            return request
-        return replace(request, headers={**(request.headers or {}), NOW_HEADER: str(self.now_us)})
+    def with_options(self, request: Request) -> Request:
+        """Add the headers for `now_us` and `waits` to a request."""
+        headers = {} if self.now_us is None else {NOW_HEADER: str(self.now_us)}
+        if self.waits is not None:
+            headers[WAITS_HEADER] = msgspec.json.encode(self.waits()).decode()
+        return replace(request, headers={**(request.headers or {}), **headers}) if headers else request
 
     def members_of(self, statement: Statement) -> dict[str, Any]:
         """The members of a request that runs a statement in this session."""
@@ -216,7 +221,7 @@ class PostgresStatements:
             attempt_timeout_s=QUERY_TIMEOUT_S,
         ).with_timeout(timeout_s)
         with _doubting():
-            found = await self._session.fetch(self.dated(request), TextRows)
+            found = await self._session.fetch(self.with_options(request), TextRows)
         self._session.note_written(found.read_seq)
         self.numbers.note(found.numbers)
         return _whole(found)
@@ -263,7 +268,7 @@ class PostgresTransaction:
         self._session, self._statements = session, statements
         self._seq_min = session.written.get(session.name, 0)
         self._open = Transaction(
-            lambda request: session.call(statements.dated(request)),
+            lambda request: session.call(statements.with_options(request)),
             session.path,
             TransactHints(),
             session.note_written,

@@ -146,6 +146,7 @@ class RunContext:
         "counted",
         "defaults",
         "ledger",
+        "locks",
         "numbers",
         "rows",
         "skip_numbers",
@@ -165,6 +166,8 @@ class RunContext:
         """The start of the statement, if `now` is the start of its transaction."""
         self.rows = 0
         self.warnings: list[str] = []
+        self.locks: list[tuple[str, str, bool, bool]] = []
+        """The rows of FOR UPDATE or FOR SHARE, as (table, key, whether it is shared, whether to wait)."""
         self.whole_tables: set[str] = set()
         """The tables that expressions have used as values."""
         self.as_stored: Callable[[str, str | None, Value], Value] = lambda table, key, document: document

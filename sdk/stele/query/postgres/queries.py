@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -17,6 +17,7 @@ from stele.query.postgres.scopes import (
     Column,
     NamedQuery,
     Namespace,
+    Range,
     Relation,
     Scope,
     column_key,
@@ -122,11 +123,18 @@ class QueryAnalyzer(SourceAnalyzer):
         distinct = node.distinct or bool(distinct_on)
         if query.locked and (is_grouped or distinct or any(tree.own_parts(uses, tree.Window))):
             raise unsupported("FOR UPDATE with DISTINCT, groups or window functions", node.at)
-        _check_locked(query.locked, source, scope.own)
+        keys_locked = []
+        for lock, each in _locked(query.locked, source, scope.own):
+            # Read access must not be enough to delay writers. The commit checks a KEY SHARE.
+            is_locked = query is self.locking and each.table in self.writable and lock.strength != "KEY SHARE"
+            if is_locked and each.stored_key is not None:
+                column = column_key(len(values) + len(keys_locked))
+                self.locks.append((column, each.table, lock.strength == "SHARE", lock.may_wait))
+                keys_locked.append(each.stored_key.node)
         if not (is_grouped or distinct):
             order = tuple([replace(each, expression=mirrors.stored_key(each.expression)) for each in order])
         found = tree.Select(
-            result_columns([*values, *distinct_on]),
+            result_columns([*values, *distinct_on, *keys_locked]),
             source,
             distinct,
             where and mirrors.indexable(where),
@@ -305,10 +313,11 @@ def _check_distinct(
         )
 
 
-def _check_locked(
-    locked: Sequence[syntax.Identifier | None], source: tree.Source | tree.Join | None, own: Namespace
-) -> None:
-    for name in locked:
+def _locked(
+    locked: Sequence[syntax.Locking], source: tree.Source | tree.Join | None, own: Namespace
+) -> Iterator[tuple[syntax.Locking, Range]]:
+    for lock in locked:
+        name = lock.table
         ranges = [each for each in own.ranges if name is None or each.name == name.text]
         if name is not None and not ranges:
             raise Invalid("42P01", f'relation "{name.text}" in FOR UPDATE clause not found in FROM', name.at)
@@ -316,6 +325,7 @@ def _check_locked(
         optional = {each.name for each in variables if each.may_be_unmatched}
         if any(optional.intersection(each.variables) for each in ranges):
             raise unsupported("FOR UPDATE of the nullable side of an outer join")
+        yield from [(lock, each) for each in ranges]
 
 
 def _checked_count(clause: str, count: int | None) -> int:

@@ -149,16 +149,18 @@ class QueryParser(ExpressionParser):
             else:
                 return found
 
-    def _locked(self) -> tuple[Identifier | None, ...]:
+    def _locked(self) -> tuple[syntax.Locking, ...]:
         if self.take_all("READ", "ONLY"):
             return ()
-        if not (self.take_all("NO", "KEY", "UPDATE") or self.take_all("KEY", "SHARE")):
-            self.need("UPDATE", "SHARE")
+        if self.take_all("NO", "KEY", "UPDATE"):
+            strength = "UPDATE"
+        else:
+            strength = "KEY SHARE" if self.take_all("KEY", "SHARE") else self.need("UPDATE", "SHARE").word
         found = self.listed(self.name) if self.take("OF") else (None,)
         if self.next_is("SKIP"):
-            raise self.unsupported("SKIP LOCKED")  # Nothing is locked, so two clients would get one row.
-        self.take("NOWAIT")
-        return found
+            raise self.unsupported("SKIP LOCKED")
+        may_wait = not self.take("NOWAIT")
+        return tuple([syntax.Locking(each, strength, may_wait) for each in found])
 
     # FROM.
 

@@ -53,6 +53,8 @@ class Range(NamedTuple):
     row: tree.Node | None = None
     """The whole row, which is null only where an outer join lacks it."""
     stored_key: Typed | None = None
+    table: str = ""
+    """The stored name of a table."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -96,6 +96,10 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
         """Maps each table column's typed expression to the raw document field that the expression reads."""
+        self.locking: syntax.Query | None = None
+        """The whole statement, if it is a query that locks rows."""
+        self.locks: list[tuple[str, str, bool, bool]] = []
+        """Its locks, as (hidden column with the key, table, whether it is shared, whether to wait)."""
         self._composites: list[syntax.Node] = []
 
     def expression(self, node: syntax.Node, scope: Scope) -> Typed:
@@ -171,7 +175,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         alias = alias or syntax.Alias(entry.label)
         declaration = entry.declaration or Declaration()
         has_key = not declaration.fields or STORED_KEY in self.text  # Plans without the key are faster.
-        source = self.source(exact(entry.name, at), alias.name, has_key=has_key)
+        source = self.source(exact(entry.name, at), alias.name, has_key=has_key or self.locking is not None)
         if source.key is not None and not declaration.fields:
             key = replace(source.key, scoped=True)
             columns = [Column("key", Typed(key, TEXT)), Column("data", self._column(read(source), JSONB))]
@@ -324,7 +328,8 @@ def _entry(
     named = renamed(columns, alias.columns)
     row = None if isinstance(source.expression, tree.Call) else read(source)
     stored_key = None if source.key is None else Typed(replace(source.key, scoped=True), TEXT)
-    return Namespace((Range(alias.name, named, variables, tuple(key), row, stored_key),), named)
+    table = source.expression.text if isinstance(source.expression, tree.Name) else ""
+    return Namespace((Range(alias.name, named, variables, tuple(key), row, stored_key, table),), named)
 
 
 def _used(side: Namespace, name: str, at: int) -> Typed:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, fields, replace
 from functools import partial
 from typing import NamedTuple, cast
 
+from stele.format.limits import TRANSACTION_ROWS_ASSURED
 from stele.query.bind.binder import Binder
 from stele.query.bind.dialect import POSTGRES
 from stele.query.bind.scope import Scope as EngineScope
@@ -77,13 +78,22 @@ class PostgresPlan(Plan):
     moments: tuple[tree.Node, ...] = ()
     """The time and block arguments of AS OF, history() and changes()."""
 
+    locks: tuple[tuple[str, str, bool, bool], ...] = ()
+    """As `SourceAnalyzer.locks`."""
+
     def check_parameters(self, count: int) -> None:
         _check_count(self.readers, count)
 
     def rows(
         self, tables: Tables, parameters: Texts = (), context: RunContext | None = None
     ) -> Iterable[Texts]:
-        return map(self.texts, Plan.rows(self, tables, parameters, context))
+        rows = Plan.rows(self, tables, parameters, context)
+        return map(partial(self._locked, context) if self.locks and context else self.texts, rows)
+
+    def _locked(self, context: RunContext, row: Value) -> Texts:
+        if len(context.locks) < TRANSACTION_ROWS_ASSURED:
+            context.locks += [(table, row[key], shared, waits) for key, table, shared, waits in self.locks]
+        return self.texts(row)
 
     def changed(
         self, tables: Tables, parameters: Texts = (), context: RunContext | None = None
@@ -149,12 +159,13 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
         )
         made = PostgresPlan(0, _no_rows, changes=changes, tree=node, command=query.command)
     else:
+        analyzer.locking = query if query.locked else None
         node, columns = analyzer.query(query, Scope())
         planner = _planner(analyzer, indexes)
         found = planner.statement(
             cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
         )
-        made = PostgresPlan(0, collected(found), found, tree=node)
+        made = PostgresPlan(0, collected(found), found, tree=node, locks=tuple(analyzer.locks))
     made = _described(made, columns, analyzer, planner)
     return _explained(made, planner.steps) if is_explained else made
 

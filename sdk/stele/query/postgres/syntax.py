@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, NamedTuple
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -293,17 +293,21 @@ class With(Node):
     is_recursive: bool = False
 
 
+class Locking(NamedTuple):
+    """FOR UPDATE or FOR SHARE of one table, or of all. `strength` is UPDATE, SHARE or KEY SHARE."""
+
+    table: Identifier | None
+    strength: str
+    may_wait: bool
+
+
 @dataclass(frozen=True, slots=True)
 class Query(Node):
-    """A query with its WITH, ORDER BY, LIMIT, OFFSET and locking clauses.
-
-    `locked` has the tables of FOR UPDATE or FOR SHARE; a None means all. Transactions are serializable, so
-    nothing needs a lock.
-    """
+    """A query with its WITH, ORDER BY, LIMIT, OFFSET and locking clauses."""
 
     body: Select | Values | SetOperation
     named: With | None = None
     order: tuple[Sort, ...] = ()
     limit: Node | None = None
     offset: Node | None = None
-    locked: tuple[Identifier | None, ...] = ()
+    locked: tuple[Locking, ...] = ()

@@ -1,0 +1,292 @@
+"""Concurrent transactions wait for each other's rows, and move to newer blocks, instead of failing."""
+
+# ruff: noqa: S608
+
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, suppress
+from itertools import count
+from random import Random
+
+import psycopg
+import pytest
+
+from stele.client import BlockingClient
+from tests.gateway.conftest import running_gateway
+from tests.node.served import ServedNode
+from tests.waiting import HANG_S, eventually
+
+pytestmark = pytest.mark.system
+
+LOCK = "SELECT n FROM t WHERE id = 1 FOR UPDATE"
+ADD = "UPDATE t SET n = n + 1 WHERE id = 1"
+SCHEMA = """
+    CREATE TABLE t (id int PRIMARY KEY, n int, code text UNIQUE, tag text);
+    INSERT INTO t VALUES (1, 0, 'a', 'x'), (2, 0, 'b', 'y'), (3, 0, 'c', 'y');
+    CREATE TABLE child (id serial PRIMARY KEY, t int REFERENCES t DEFERRABLE)
+"""
+_numbers = count()
+
+
+@pytest.fixture(scope="module")
+def served(tmp_path_factory):
+    with ServedNode(tmp_path_factory.mktemp("node")) as node, running_gateway(node.url) as gateway:
+        yield node, gateway
+        assert "Traceback" not in gateway.log()
+
+
+class Shop:
+    """A ledger with SCHEMA. `a` and `b` are connections."""
+
+    def __init__(self, node, gateway, stack):
+        self.name = f"shop{next(_numbers)}"
+        node.ledger(self.name)
+        self.node, self._dsn, self._stack = node, gateway.database(self.name).dsn, stack
+        self.pool = stack.enter_context(ThreadPoolExecutor(8))
+        self.a, self.b = self.connect(), self.connect()
+        self.a.execute(SCHEMA)
+
+    def connect(self):
+        connection = psycopg.connect(self._dsn, autocommit=True)
+        self._stack.callback(connection.close)
+        return connection
+
+    def claims(self):
+        return [len(line) for line in [*self.node.node.services.sessions.locked_rows.values()]]
+
+    def waiting(self, connection, statement):
+        """Start a statement, and return its future once it waits for a row."""
+        before = max(self.claims())
+        future = self.pool.submit(outcome, connection, statement)
+        eventually(lambda: max(self.claims()) > before, "the statement waits")
+        return future
+
+    def together(self, work, users=8):
+        for each in [self.pool.submit(work, self.connect(), seed) for seed in range(users)]:
+            each.result(5 * HANG_S)
+
+
+@pytest.fixture
+def shop(served):
+    with ExitStack() as stack:
+        made = Shop(*served, stack)
+        yield made
+    eventually(lambda: not made.claims(), "closed connections have no locks")
+
+
+def outcome(connection, statements):
+    """The last statement's rows or tag, or the SQLSTATE."""
+    try:
+        cursor = connection.execute(statements)
+    except psycopg.Error as error:
+        return error.sqlstate
+    while cursor.nextset():
+        pass
+    return cursor.fetchall() if cursor.description else cursor.statusmessage
+
+
+def lock_and_write(connection):
+    [(n,)] = connection.execute(LOCK).fetchall()
+    connection.execute("UPDATE t SET n = %s WHERE id = 1", [n + 1])
+
+
+WORK = {
+    "lock": lock_and_write,
+    "add": lambda sql: sql.execute(ADD),
+    "scan": lambda sql: sql.execute("UPDATE t SET n = n + 1 WHERE tag = 'x'"),
+    "upsert": lambda sql: sql.execute("INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET n = t.n + 1"),
+    "other rows": lambda sql: (sql.execute("SELECT * FROM t WHERE tag = 'y'"), lock_and_write(sql)),
+    "other columns": lambda sql: (sql.execute("SELECT code FROM t"), lock_and_write(sql)),
+    "children": lambda sql: (sql.execute("INSERT INTO child (t) VALUES (1) RETURNING id"), sql.execute(ADD)),
+}
+
+
+@pytest.mark.parametrize(
+    "rounds", [pytest.param(3, marks=pytest.mark.extended), pytest.param(50, marks=pytest.mark.slow)]
+)
+@pytest.mark.parametrize("kind", [*WORK, "autocommit"])
+def test_eight_connections_update_one_row_without_a_failure(shop, kind, rounds):
+    def work(connection, seed):
+        for _ in range(rounds):
+            if kind == "autocommit" and seed % 2:
+                connection.execute(ADD)
+                continue
+            with connection.transaction():
+                WORK.get(kind, lock_and_write)(connection)
+
+    shop.together(work)
+    assert outcome(shop.a, "SELECT n FROM t WHERE id = 1") == [(8 * rounds,)]
+    if kind == "children":
+        assert outcome(shop.a, "SELECT count(*), max(id) FROM child") == [(8 * rounds, 8 * rounds)]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "wanted"),
+    [
+        (ADD, LOCK, [(1,)]),
+        (ADD, "SELECT n FROM t WHERE tag = 'x' FOR SHARE", [(1,)]),
+        (
+            ADD,
+            "SELECT u.id FROM t, t u WHERE t.id = 2 AND u.n = 0 ORDER BY 1 LIMIT 1 FOR UPDATE OF u",
+            [(2,)],
+        ),
+        (ADD, f"{ADD} RETURNING n", [(2,)]),
+        (ADD, "DELETE FROM t WHERE n = 0 AND code = 'a'", "DELETE 0"),
+        ("INSERT INTO t VALUES (4)", "INSERT INTO t VALUES (4)", "23505"),
+        ("INSERT INTO t VALUES (4, 0, 'd')", "BEGIN; INSERT INTO t VALUES (5, 0, 'd')", "23505"),
+        (ADD, f"BEGIN; SELECT n FROM t WHERE id = 1; {ADD}", "40001"),
+    ],
+)
+def test_a_statement_waits_and_then_runs_on_the_new_rows(shop, first, second, wanted):
+    shop.a.execute(f"BEGIN; {first}")
+    waiting = shop.waiting(shop.b, second)
+    shop.a.execute("COMMIT")
+    assert waiting.result(HANG_S) == wanted
+
+
+def test_only_the_returned_rows_are_locked_and_in_their_mode(shop):
+    shop.a.execute("BEGIN; SELECT id FROM t WHERE tag = 'y' ORDER BY id DESC LIMIT 1 FOR NO KEY UPDATE")
+    shop.a.execute("SELECT 1 FROM t, t u WHERE t.id = 1 AND u.id = 2 FOR SHARE OF u")
+    found = [
+        outcome(shop.b, f"SELECT id FROM t WHERE id = {key} FOR {mode} NOWAIT")
+        for key in (1, 2, 3)
+        for mode in ("UPDATE", "SHARE")
+    ]
+    assert found == [[(1,)], [(1,)], "55P03", [(2,)], "55P03", "55P03"]
+
+
+def test_a_wait_obeys_timeouts_and_cancellation_and_ends_with_the_holder(shop):
+    shop.a.execute(f"BEGIN; {LOCK}")
+    for setting, sqlstate in (("lock_timeout", "55P03"), ("statement_timeout", "57014")):
+        shop.b.execute(f"SET {setting} = 50")
+        assert [outcome(shop.b, each) for each in (LOCK, ADD)] == [sqlstate] * 2
+        shop.b.execute(f"RESET {setting}")
+    for statement in (LOCK, ADD):
+        eventually(lambda: shop.claims() == [1], "the waiter has left")
+        waiting = shop.waiting(shop.b, statement)
+        shop.b.cancel_safe()
+        assert waiting.result(HANG_S) == "57014"
+    eventually(lambda: shop.claims() == [1], "the waiter has left")
+    waiting = shop.waiting(shop.b, LOCK)
+    shop.a.close()
+    assert waiting.result(HANG_S) == [(0,)]
+
+
+@pytest.mark.parametrize("statement", [LOCK, ADD])
+def test_a_rollback_releases_the_locks_since_its_savepoint(shop, statement):
+    shop.a.execute(f"BEGIN; SELECT 1 FROM t WHERE id = 2 FOR UPDATE; SAVEPOINT s; {statement}")
+    waiting = shop.waiting(shop.b, LOCK)
+    shop.a.execute("ROLLBACK TO s")
+    assert waiting.result(HANG_S) == [(0,)]
+    assert outcome(shop.b, "SELECT 1 FROM t WHERE id = 2 FOR UPDATE NOWAIT") == "55P03"
+
+
+@pytest.mark.parametrize("modes", [("UPDATE", 2), ("SHARE", 1)])
+def test_a_deadlock_fails_one_transaction(shop, modes):
+    mode, other = modes
+    shop.a.execute(f"BEGIN; SELECT 1 FROM t WHERE id = 1 FOR {mode}")
+    shop.b.execute(f"BEGIN; SELECT 1 FROM t WHERE id = {other} FOR {mode}")
+    waiting = shop.waiting(shop.b, f"{ADD}; COMMIT")
+    assert outcome(shop.a, f"UPDATE t SET n = 7 WHERE id = {other}") == "40P01"
+    assert waiting.result(HANG_S) == "COMMIT"
+    assert outcome(shop.a, f"ROLLBACK; UPDATE t SET n = 7 WHERE id = {other}") == "UPDATE 1"
+
+
+def test_an_idle_holder_loses_its_lock_and_no_update_is_lost(shop, monkeypatch):
+    monkeypatch.setattr("node.ledger.row_locks.HOLD_S_MAX", 0.05)
+    shop.a.execute(f"BEGIN; {LOCK}")
+    assert outcome(shop.b, ADD) == "UPDATE 1"
+    assert outcome(shop.a, "UPDATE t SET n = 1 WHERE id = 1") == "40001"
+
+
+def test_a_wait_has_a_bound(shop, monkeypatch):
+    monkeypatch.setattr("node.service.refreshing.WAIT_S_MAX", 0.05)
+    shop.a.execute(f"BEGIN; {LOCK}")
+    assert outcome(shop.b, LOCK) == "40001"
+    shop.a.execute("COMMIT")
+    assert outcome(shop.b, LOCK) == [(0,)]
+
+
+def test_a_commit_repeats_the_statements_that_another_kind_of_writer_has_overtaken(shop):
+    shop.a.execute(f"BEGIN; SAVEPOINT s; DELETE FROM t WHERE id = 2; ROLLBACK TO s; {ADD}")
+    shop.a.execute("INSERT INTO child (t) VALUES (1) RETURNING id")
+    shop.a.execute("UPDATE t SET n = 2 * n WHERE id = 1")
+    with BlockingClient(shop.node.url) as client:
+        client.ledger(shop.name).update("t", "1", add={"n": 10})
+    shop.a.execute("COMMIT")
+    assert outcome(shop.a, "SELECT n FROM t ORDER BY id") == [(22,), (0,), (0,)]
+    assert outcome(shop.a, "TABLE child") == [(1, 1)]
+
+
+@pytest.mark.parametrize(
+    ("begin", "wanted"),
+    [
+        ("BEGIN", 1),
+        ("BEGIN ISOLATION LEVEL READ COMMITTED", 1),
+        ("BEGIN ISOLATION LEVEL REPEATABLE READ", 0),
+        ("SET default_transaction_isolation = serializable; COMMIT; BEGIN", 0),
+    ],
+)
+def test_a_query_sees_a_later_commit_unless_a_strict_level_was_chosen(shop, begin, wanted):
+    shop.a.execute(f"{begin}; SELECT n FROM t WHERE id = 2")
+    shop.b.execute(ADD)
+    assert outcome(shop.a, "SELECT n FROM t WHERE id = 1") == [(wanted,)]
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        "SELECT n FROM t WHERE id = 2",
+        "SELECT n FROM t WHERE code = 'b'",
+        "SELECT sum(n) FROM t",
+        "SAVEPOINT s; UPDATE t SET tag = '' WHERE id = 2 RETURNING n; ROLLBACK TO s",
+        "SAVEPOINT s; SELECT 1 / n FROM t WHERE id = 2",
+        "SELECT n FROM t, generate_series(1, 10001) WHERE id = 2",
+    ],
+    ids=["key", "index", "scan", "undone", "failed", "streamed"],
+)
+def test_a_transaction_never_sees_two_states(shop, read):
+    if outcome(shop.a, f"BEGIN; {read}") == "22012":
+        shop.a.execute("ROLLBACK TO s")
+    shop.b.execute("UPDATE t SET n = 5")
+    assert outcome(shop.a, "SELECT n FROM t WHERE id = 1") == [(0,)]
+    assert outcome(shop.a, "INSERT INTO child (t) VALUES (3)") == "40001"
+    assert outcome(shop.a, "ROLLBACK; BEGIN; INSERT INTO child (t) VALUES (3); COMMIT") == "COMMIT"
+
+
+@pytest.mark.extended
+def test_concurrent_transactions_have_the_results_of_their_order_in_the_journal(shop):
+    """Each transaction records what it has read. Played one by one, they must read the same."""
+    shop.a.execute("CREATE TABLE done (name text PRIMARY KEY)")
+    played = {}
+
+    def work(connection, seed):
+        dice = Random(seed)
+        for number in range(15):
+            steps = []
+            with suppress(psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected):
+                with connection.transaction():
+                    for _ in range(3):
+                        kind, key = dice.choice(["read", "scan", "lock", "add", "add"]), dice.randint(1, 3)
+                        statement = {
+                            "read": f"SELECT n FROM t WHERE id = {key}",
+                            "scan": f"SELECT n FROM t WHERE id + 0 = {key}",
+                            "lock": f"SELECT n FROM t WHERE id = {key} FOR UPDATE",
+                            "add": f"UPDATE t SET n = n + 1 WHERE id = {key}",
+                        }[kind]
+                        cursor = connection.execute(statement)
+                        steps.append((key, None if kind == "add" else cursor.fetchone()[0]))
+                    connection.execute(f"INSERT INTO done VALUES ('{seed} {number}')")
+                played[f"{seed} {number}"] = steps
+
+    shop.together(work, users=4)
+    order = outcome(
+        shop.a, """SELECT h.data.name FROM history(done) h ORDER BY ("blockAddress"->>'sequenceNo')::int"""
+    )
+    assert {name for (name,) in order} == played.keys()
+    state = dict.fromkeys((1, 2, 3), 0)
+    for (name,) in order:
+        for key, seen in played[name]:
+            assert seen in (None, state[key]), name
+            state[key] += seen is None
+    assert dict(outcome(shop.a, "SELECT id, n FROM t")) == state
+    assert len(played) > 10
