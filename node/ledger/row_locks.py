@@ -57,7 +57,7 @@ class RowLocks:
     async def take(self, lines: Lines, row: Hashable, *, is_shared: bool, may_wait: bool) -> bool:
         """Wait for a row, and return whether the lock is new. The caller limits the time.
 
-        Raises Problem, and TimeoutError unless it `may_wait`. After any failure, the caller must release the claim.
+        Raises Problem, and TimeoutError unless it `may_wait`. The caller must then release the claim.
         """
         own = [each for each in lines.get(row, ()) if each.owner is self]
         is_held = any(is_shared or not each.is_shared for each in own)

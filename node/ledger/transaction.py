@@ -356,7 +356,6 @@ class Transaction:
         self._statements, self._size_bytes = other._statements, other._size_bytes
         self._table_ids = other._table_ids
         self._work_of_row |= other._work_of_row
-        self.hidden_tables |= other.hidden_tables
 
     def restart(self, view: View, reads: ReadSet) -> None:
         """Replace the snapshot and the read set. Everything in `reads` must be unchanged in `view`."""

@@ -156,8 +156,8 @@ class Refreshing:
                 raise _not_locked(is_asked=not timeout.expired() or wait_s_max == waits.timeout_s) from None
             writable = (each for each in reads if self.sender.principal.may("write", ledger, each.table))
             if sessions.turns and waiter and (subject := sessions.turns.needed(waiter, ledger, writable)):
-                is_new |= waiter.may_wait(TURN_WAIT_S_MAX)
-                await sessions.turns.take(waiter, subject, TURN_WAIT_S_MAX)
+                await sessions.turns.take(waiter, subject, min(wait_s_max, TURN_WAIT_S_MAX))
+                is_new = True
         return is_new
 
     def _rows(self, found: Answer, reads: Sequence[Condition]) -> dict[Hashable, tuple[bool, bool]]:
@@ -216,6 +216,7 @@ class Refreshing:
     async def _repeat(self, steps: Sequence[_Run | SavepointStep], view: View, *, repeats_all: bool) -> bool:
         """Build the transaction anew on `view`. False if a response would differ."""
         fresh = Transaction(view, reads=new_read_set(self.writer.store))
+        fresh.hidden_tables = self.transaction.hidden_tables
         for step in steps:
             await asyncio.sleep(0)
             if isinstance(step, SavepointStep):

@@ -83,10 +83,9 @@ class Judge:
         disturbed_at = dice.randrange(20)
         for count in range(25):
             if disturb and count >= disturbed_at and not self.has_failed and not self.is_disturbed:
-                self.both("SAVEPOINT g; UPDATE guard SET n = n + 1")
+                answer(self.ours, "SAVEPOINT g; UPDATE guard SET n = 0 - n RETURNING n; ROLLBACK TO g; RELEASE g")
                 disturb()
                 self.is_disturbed = True
-                self.both("ROLLBACK TO g; RELEASE g")
             self.both(self._step(names))
             if self.has_failed and not names:
                 break

@@ -175,7 +175,7 @@ def test_random_writes_leave_the_rows_of_postgres(database, postgres, seed):
 
 @pytest.mark.parametrize("index", ["", "CREATE INDEX ON c (p)"], ids=["scan", "index"])
 @pytest.mark.parametrize("action", ["NO ACTION", "CASCADE"])
-def test_either_a_delete_or_a_concurrent_child_fails(database, action, index):
+def test_a_delete_leaves_no_concurrent_child(database, action, index):
     with (
         psycopg.connect(database.dsn, autocommit=True) as first,
         psycopg.connect(database.dsn) as second,
@@ -184,8 +184,13 @@ def test_either_a_delete_or_a_concurrent_child_fails(database, action, index):
             first.execute(each)
         second.execute("DELETE FROM p WHERE id = 1")
         first.execute("INSERT INTO c VALUES (1)")
-        with pytest.raises(psycopg.errors.SerializationFailure):
+        if action == "CASCADE":  # The delete runs again, and takes the child with it.
             second.commit()
+            assert first.execute("TABLE c").fetchall() == []
+            first.execute("INSERT INTO p VALUES (1)")
+        else:
+            with pytest.raises(psycopg.errors.SerializationFailure):
+                second.commit()
         second.execute("INSERT INTO c VALUES (2)")
         first.execute("DELETE FROM p WHERE id = 2")
         with pytest.raises((psycopg.errors.SerializationFailure, psycopg.errors.ForeignKeyViolation)):

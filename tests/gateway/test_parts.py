@@ -147,7 +147,7 @@ def test_a_savepoint_neither_undoes_a_part_nor_revives_a_lost_one(parts, other):
     commit_a_part(parts)
     assert failure(parts.execute, "ROLLBACK TO a")[0] == "0A000"
     failure(parts.rollback)
-    parts.execute("INSERT INTO u SELECT count(*) FROM t; SAVEPOINT b")
+    parts.execute("CREATE TABLE w (id int); INSERT INTO w SELECT count(*) FROM t; SAVEPOINT b")
     other.execute(values(1, 1))
     assert failure(parts.execute, FILL, (800_000, 2, 8))[0] == "40001"
     assert failure(parts.execute, "ROLLBACK TO b")[0] == failure(parts.commit)[0] == "0A000"

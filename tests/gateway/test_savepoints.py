@@ -64,8 +64,7 @@ def test_random_transactions_are_those_of_postgres(database, postgres, seed):  #
     ):
         judge = Judge(ours, theirs, random.Random(seed))
         for number in range(40):
-            # The value stays, because PostgreSQL would make this update wait.
-            judge.transaction(None if number % 8 else lambda: other.query("UPDATE guard SET n = n"))
+            judge.transaction(None if number % 8 else lambda: other.query("UPDATE guard SET n = n + 1"))
     assert judge.seen >= {"23505", "25P02", "40001", *([] if seed else ["23503"])}
     judge.check_journal(export_of(database))
 
