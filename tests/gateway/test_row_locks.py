@@ -11,6 +11,9 @@ import psycopg
 import pytest
 
 from stele.client import BlockingClient
+from stele.query.postgres.statement import plan
+from stele.query.syntax.schema import Table
+from stele.rules.table import TableEntry
 from tests.gateway.conftest import running_gateway
 from tests.node.served import ServedNode
 from tests.waiting import HANG_S, eventually
@@ -152,6 +155,13 @@ def test_only_the_returned_rows_are_locked_and_in_their_mode(shop):
         for mode in ("UPDATE", "SHARE")
     ]
     assert found == [[(1,)], [(1,)], "55P03", [(2,)], "55P03", "55P03"]
+    shop.a.execute("COMMIT")
+    assert outcome(shop.b, "SELECT id FROM t WHERE id = 3 FOR UPDATE NOWAIT") == [(3,)]
+
+
+def test_a_role_that_may_only_read_locks_nothing():
+    tables = [Table(TableEntry(name, "active"), may_write=name == "own") for name in ("own", "other")]
+    assert [table for _, table, _, _ in plan("SELECT 1 FROM own, other FOR UPDATE", tables).locks] == ["own"]
 
 
 def test_a_wait_obeys_timeouts_and_cancellation_and_ends_with_the_holder(shop):
