@@ -17,7 +17,7 @@ from node import limits
 from node.query.canonical_rows import canonical_pieces, check_repeatable
 from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
-from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, RowLock, Rows, StatementRequest, Write
+from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
 from node.query.missed import MissedFieldCheck
 from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, SkipNumbers, TakeNumbers
 from node.query.postgres import PostgresMetadata, check_repeatable_postgres, prepare_postgres, with_sqlstate
@@ -312,7 +312,7 @@ def execute(
             warnings=warnings,
             sources=sources,
             tag=tag(found.rows),
-            locks=[RowLock(*each) for each in context.locks] if ask.waits else [],
+            locks=context.locks,
             numbers=_taken(context),
         )
     except _PageFull as error:

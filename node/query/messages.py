@@ -168,15 +168,6 @@ class Write(msgspec.Struct, frozen=True):
     """Whether the leader has added it, as the action of a foreign key."""
 
 
-class RowLock(msgspec.Struct, frozen=True):
-    """A row that a query with FOR UPDATE or FOR SHARE has returned."""
-
-    table: str
-    key: str
-    is_shared: bool
-    may_wait: bool
-
-
 class Answer(msgspec.Struct, frozen=True, tag=True):
     """Worker to node: the last rows, a line of JSON each, and the changes to commit.
 
@@ -209,7 +200,8 @@ class Answer(msgspec.Struct, frozen=True, tag=True):
     restarted: tuple[str, ...] = ()
     """The tables whose counters TRUNCATE restarts. The node adds them."""
 
-    locks: list[RowLock] = []
+    locks: list[tuple[str, str, bool, bool]] = []
+    """As `RunContext.locks`."""
 
 
 class Refusal(msgspec.Struct, frozen=True, tag=True):

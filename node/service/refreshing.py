@@ -38,6 +38,9 @@ RERUNS_MAX = 16
 RERUN_S_MAX = 1.0
 """A slower statement runs again only for its locks."""
 
+REFRESH_S_MAX = 5.0
+"""How long a request may repeat earlier statements, in all."""
+
 EARLY_CHECK_READS_MAX = 200
 """A transaction with more reads does not check them all before each write."""
 
@@ -50,7 +53,7 @@ class _Run(NamedTuple):
     reads: ReadSet
     numbers: Mapping[tuple[str, str], list[int]]
     deferrals: Mapping[str, bool]
-    is_slow: bool
+    may_repeat: bool
 
     @property
     def answer(self) -> Answer:
@@ -59,8 +62,9 @@ class _Run(NamedTuple):
     @property
     def response(self) -> object:
         """What the client learns."""
-        found = self.outcome
-        return (found.lines, found.tag, found.numbers) if isinstance(found, Answer) else str(found)
+        if isinstance(found := self.outcome, Problem):
+            return str(found), found.members
+        return (found.lines, found.tag, found.numbers, found.warnings)
 
 
 @dataclass
@@ -76,7 +80,7 @@ class Refreshing:
     def __post_init__(self) -> None:
         if self.transaction.script.edits != self.transaction.edits:
             self.transaction.script.discard()
-        self._began_s = monotonic()
+        self._began_s, self._refresh_left_s = monotonic(), REFRESH_S_MAX
 
     async def run(self, ask: StatementRequest, waits: Waits) -> Answer:
         """Run a statement, and add it to the transaction. Raises as `Statements.run_in`."""
@@ -98,7 +102,7 @@ class Refreshing:
             await self.refresh()
         is_behind = self._newest().seq > transaction.read_seq
         run = await self._evaluated(transaction, ask, {})
-        wants_newest = is_behind and not run.is_slow and (writes or not waits.keeps_snapshot)
+        wants_newest = is_behind and run.may_repeat and (writes or not waits.keeps_snapshot)
         for _ in range(RERUNS_MAX):
             await self._refuse_if_stale(run)
             reads = run.reads.conditions()
@@ -123,13 +127,14 @@ class Refreshing:
                     raise
                 # A copy, because the script must not keep a traceback.
                 outcome = Problem(error.slug, error.detail, headers=error.headers, **error.members)
-        return _Run(ask, outcome, reads, taken, transaction.deferrals, monotonic() - began_s > RERUN_S_MAX)
+        may_repeat = monotonic() - began_s < RERUN_S_MAX and "setval" not in ask.statement.lower()
+        return _Run(ask, outcome, reads, taken, transaction.deferrals, may_repeat)
 
     async def _add(self, transaction: Transaction, run: _Run) -> None:
         script, found = transaction.script, run.answer
         transaction.reads.update(run.reads)
         transaction.deferrals, transaction.has_plans = run.deferrals, True
-        if run.is_slow or found.schema_change is not None or found.restarted:
+        if not run.may_repeat or found.schema_change is not None or found.restarted:
             script.discard()
         if isinstance(run.outcome, Answer):
             await self.apply(transaction, run.ask, found)
@@ -164,8 +169,8 @@ class Refreshing:
         """The rows to lock, in order, each with whether it is shared and whether to wait for it."""
         view = self.transaction.view
         rows: dict[Hashable, tuple[bool, bool]] = {}
-        for lock in sorted(found.locks, key=lambda each: not each.is_shared):
-            rows[view.ledger_id, lock.table, lock.key] = lock.is_shared, lock.may_wait
+        for table, key, is_shared, may_wait in sorted(found.locks, key=lambda each: not each[2]):
+            rows[view.ledger_id, table, key] = is_shared, may_wait  # The stronger lock comes last.
         for table, key in sorted([(each.table, each.key) for each in found.writes]):
             rows[view.ledger_id, table, key] = False, True
         # The check of a unique value has looked it up. A lock makes a duplicate wait, and then fail.
@@ -214,11 +219,16 @@ class Refreshing:
         return False
 
     async def _repeat(self, steps: Sequence[_Run | SavepointStep], view: View, *, repeats_all: bool) -> bool:
-        """Build the transaction anew on `view`. False if a response would differ."""
+        """Build the transaction anew on `view`. False if a response would differ, or time is up."""
         fresh = Transaction(view, reads=new_read_set(self.writer.store))
         fresh.hidden_tables = self.transaction.hidden_tables
+        fresh.counter_conditions = self.transaction.counter_conditions
+        deadline_s = monotonic() + self._refresh_left_s
         for step in steps:
             await asyncio.sleep(0)
+            self._refresh_left_s = deadline_s - monotonic()
+            if self._refresh_left_s < 0:
+                return False
             if isinstance(step, SavepointStep):
                 if not step.is_rollback:
                     fresh.set_savepoint(step.number)

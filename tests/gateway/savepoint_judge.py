@@ -83,7 +83,9 @@ class Judge:
         disturbed_at = dice.randrange(20)
         for count in range(25):
             if disturb and count >= disturbed_at and not self.has_failed and not self.is_disturbed:
-                answer(self.ours, "SAVEPOINT g; UPDATE guard SET n = 0 - n RETURNING n; ROLLBACK TO g; RELEASE g")
+                answer(
+                    self.ours, "SAVEPOINT g; UPDATE guard SET n = 0 - n RETURNING n; ROLLBACK TO g; RELEASE g"
+                )
                 disturb()
                 self.is_disturbed = True
             self.both(self._step(names))

@@ -133,6 +133,7 @@ def test_eight_connections_update_one_row_without_a_failure(shop, kind, rounds):
             [(2,)],
         ),
         (ADD, f"{ADD} RETURNING n", [(2,)]),
+        (ADD, "UPDATE public.t SET n = n + 1 WHERE (public.t.id IN (1) AND 1=1) RETURNING n", [(2,)]),
         (ADD, "DELETE FROM t WHERE n = 0 AND code = 'a'", "DELETE 0"),
         ("INSERT INTO t VALUES (4)", "INSERT INTO t VALUES (4)", "23505"),
         ("INSERT INTO t VALUES (4, 0, 'd')", "BEGIN; INSERT INTO t VALUES (5, 0, 'd')", "23505"),
