@@ -35,11 +35,11 @@ WAIT_S_MAX = 20.0
 """How long a statement waits for locks. Its request also needs time for turns, and for its work."""
 
 RERUNS_MAX = 16
-RERUN_S_MAX = 1.0
-"""A slower statement runs again only for its locks."""
-
-REFRESH_S_MAX = 5.0
+REPEAT_S_MAX = 5.0
 """How long a request may repeat earlier statements, in all."""
+
+QUERY_REPEAT_S_MAX = 1.0
+"""The same for a query that locks nothing. A slower query does not run again itself."""
 
 EARLY_CHECK_READS_MAX = 200
 """A transaction with more reads does not check them all before each write."""
@@ -53,7 +53,7 @@ class _Run(NamedTuple):
     reads: ReadSet
     numbers: Mapping[tuple[str, str], list[int]]
     deferrals: Mapping[str, bool]
-    may_repeat: bool
+    duration_s: float
 
     @property
     def answer(self) -> Answer:
@@ -80,7 +80,7 @@ class Refreshing:
     def __post_init__(self) -> None:
         if self.transaction.script.edits != self.transaction.edits:
             self.transaction.script.discard()
-        self._began_s, self._refresh_left_s = monotonic(), REFRESH_S_MAX
+        self._began_s, self._repeat_left_s = monotonic(), REPEAT_S_MAX
 
     async def run(self, ask: StatementRequest, waits: Waits) -> Answer:
         """Run a statement, and add it to the transaction. Raises as `Statements.run_in`."""
@@ -102,7 +102,10 @@ class Refreshing:
             await self.refresh()
         is_behind = self._newest().seq > transaction.read_seq
         run = await self._evaluated(transaction, ask, {})
-        wants_newest = is_behind and run.may_repeat and (writes or not waits.keeps_snapshot)
+        wants_newest = is_behind and (writes or not waits.keeps_snapshot) and not _sets_counter(ask)
+        if not (writes or run.answer.locks):
+            self._repeat_left_s = QUERY_REPEAT_S_MAX
+        wants_newest &= run.duration_s < self._repeat_left_s
         for _ in range(RERUNS_MAX):
             await self._refuse_if_stale(run)
             reads = run.reads.conditions()
@@ -127,14 +130,13 @@ class Refreshing:
                     raise
                 # A copy, because the script must not keep a traceback.
                 outcome = Problem(error.slug, error.detail, headers=error.headers, **error.members)
-        may_repeat = monotonic() - began_s < RERUN_S_MAX and "setval" not in ask.statement.lower()
-        return _Run(ask, outcome, reads, taken, transaction.deferrals, may_repeat)
+        return _Run(ask, outcome, reads, taken, transaction.deferrals, monotonic() - began_s)
 
     async def _add(self, transaction: Transaction, run: _Run) -> None:
         script, found = transaction.script, run.answer
         transaction.reads.update(run.reads)
         transaction.deferrals, transaction.has_plans = run.deferrals, True
-        if not run.may_repeat or found.schema_change is not None or found.restarted:
+        if _sets_counter(run.ask) or found.schema_change is not None or found.restarted:
             script.discard()
         if isinstance(run.outcome, Answer):
             await self.apply(transaction, run.ask, found)
@@ -212,23 +214,18 @@ class Refreshing:
         if changed is None and not is_redefined:
             transaction.restart(newest, transaction.reads)
             return True
-        if script.steps is not None and await self._repeat(script.steps, newest, repeats_all=is_redefined):
-            return True
-        script.discard()
-        script.stale_read = script.stale_read or changed
-        return False
+        if script.steps is None:
+            script.stale_read = changed
+            return False
+        return await self._repeat(script.steps, newest, repeats_all=is_redefined)
 
     async def _repeat(self, steps: Sequence[_Run | SavepointStep], view: View, *, repeats_all: bool) -> bool:
         """Build the transaction anew on `view`. False if a response would differ, or time is up."""
         fresh = Transaction(view, reads=new_read_set(self.writer.store))
         fresh.hidden_tables = self.transaction.hidden_tables
         fresh.counter_conditions = self.transaction.counter_conditions
-        deadline_s = monotonic() + self._refresh_left_s
         for step in steps:
             await asyncio.sleep(0)
-            self._refresh_left_s = deadline_s - monotonic()
-            if self._refresh_left_s < 0:
-                return False
             if isinstance(step, SavepointStep):
                 if not step.is_rollback:
                     fresh.set_savepoint(step.number)
@@ -236,8 +233,14 @@ class Refreshing:
                     return False
                 continue
             changed = self._changed(step.reads.conditions())
-            run = await self._evaluated(fresh, step.ask, step.numbers) if changed or repeats_all else step
+            run = step
+            if changed or repeats_all:
+                if step.duration_s > self._repeat_left_s:
+                    return False
+                run = await self._evaluated(fresh, step.ask, step.numbers)
+                self._repeat_left_s -= run.duration_s
             if run.response != step.response:
+                self.transaction.script.discard()
                 self.transaction.script.stale_read = changed
                 return False
             repeats_all |= run.answer.writes != step.answer.writes  # Later statements may have read them.
@@ -258,6 +261,11 @@ class Refreshing:
     def _checking(self, reads: Sequence[Condition]) -> Transact:
         view = self.transaction.view
         return Transact(view.ledger, b"", 0, "", (), tuple(reads), view.seq, ledger_id=view.ledger_id)
+
+
+def _sets_counter(ask: StatementRequest) -> bool:
+    """Whether a statement may have an effect that its transaction does not buffer."""
+    return "setval" in ask.statement.lower()
 
 
 def _not_locked(*, is_asked: bool) -> Problem:

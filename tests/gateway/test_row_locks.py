@@ -11,6 +11,7 @@ import psycopg
 import pytest
 
 from stele.client import BlockingClient
+from stele.gateway.advisory_locks import RENEWAL_INTERVAL_S
 from stele.query.postgres.statement import plan
 from stele.query.syntax.schema import Table
 from stele.rules.table import TableEntry
@@ -209,6 +210,17 @@ def test_an_idle_holder_loses_its_lock_and_no_update_is_lost(shop, monkeypatch):
     assert outcome(shop.a, "UPDATE t SET n = 1 WHERE id = 1") == "40001"
 
 
+@pytest.mark.extended
+def test_an_idle_transaction_with_a_locked_row_does_not_expire(shop, monkeypatch):
+    monkeypatch.setattr("node.ledger.sessions.SESSION_IDLE_TIMEOUT_S", 4 * RENEWAL_INTERVAL_S)
+    shop.a.execute(f"BEGIN; {LOCK}")
+    shop.b.execute("BEGIN; TABLE child")
+    other, sessions = shop.connect(), shop.node.node.services.sessions
+    # A new transaction ends the expired ones.
+    eventually(lambda: outcome(other, "BEGIN; SELECT 1; COMMIT") and len(sessions) < 2, "one has expired")
+    assert outcome(shop.a, f"{ADD}; COMMIT") == "COMMIT"
+
+
 def test_a_wait_has_a_bound(shop, monkeypatch):
     monkeypatch.setattr("node.service.refreshing.WAIT_S_MAX", 0.05)
     shop.a.execute(f"BEGIN; {LOCK}")
@@ -226,6 +238,17 @@ def test_a_commit_repeats_the_statements_that_another_kind_of_writer_has_overtak
     shop.a.execute("COMMIT")
     assert outcome(shop.a, "SELECT n FROM t ORDER BY id") == [(22,), (0,), (0,)]
     assert outcome(shop.a, "TABLE child") == [(1, 1)]
+
+
+def test_a_refresh_takes_no_further_numbers_and_sets_no_counter(shop):
+    counter = "pg_get_serial_sequence('child', 'id')"
+    shop.a.execute(f"BEGIN; SELECT nextval({counter}) FROM t WHERE id = 1")
+    shop.b.execute(ADD)
+    assert outcome(shop.a, f"{ADD}; COMMIT; SELECT nextval({counter})") == [(2,)]
+    shop.a.execute(f"BEGIN; SELECT setval({counter}, 10 * n) FROM t WHERE id = 1")
+    shop.b.execute(ADD)
+    assert outcome(shop.a, ADD) == "40001"
+    assert outcome(shop.b, f"SELECT nextval({counter})") == [(21,)]
 
 
 @pytest.mark.parametrize(

@@ -32,6 +32,7 @@ class AdvisoryLocks:
         self._sending = asyncio.Lock()
         self._has_locks = asyncio.Event()
         self._lease: asyncio.Timeout | None = None
+        self._keeping: asyncio.TimerHandle | None = None
 
     @property
     def _held(self) -> set[Lock]:
@@ -96,6 +97,16 @@ class AdvisoryLocks:
         if self._held != before:
             await self._tell()
 
+    def keep_transaction(self, *, is_kept: bool) -> None:
+        """Send renewals for a transaction that has locked rows, so that it does not expire while idle."""
+        if is_kept and self._keeping is None:
+            self._keeping = asyncio.get_running_loop().call_later(RENEWAL_INTERVAL_S, self._has_locks.set)
+        elif not is_kept and self._keeping is not None:
+            self._keeping.cancel()
+            self._keeping = None
+            if not self._held:
+                self._has_locks.clear()
+
     async def release_of_transaction(self, kept_count: int = 0) -> None:
         """Release the transaction's locks, except the first ones."""
         if len(self._of_transaction) > kept_count:
@@ -133,8 +144,9 @@ class AdvisoryLocks:
     async def _tell(self) -> None:
         """Send the current locks. After a failure, the lease decides what happens."""
         if not self._held:
-            self._has_locks.clear()
             self._end_lease_at(None)
+        if not (self._held or self._keeping):
+            self._has_locks.clear()
         with suppress(SteleError, TimeoutError):
             async with asyncio.timeout(RELEASE_TIMEOUT_S), self._sending:
                 await self._request()

@@ -104,6 +104,7 @@ class Transactions:
 
     def _take_open(self) -> PostgresTransaction | None:
         ended, self._open = self._open, None
+        self._locks.keep_transaction(is_kept=False)
         self.has_defined, self._tables = False, None
         return ended
 
@@ -213,6 +214,7 @@ class Transactions:
 
     async def lock(self, query: Statement) -> AsyncGenerator[Part, None]:
         """Run a query that locks rows, so that a rollback to a savepoint releases them."""
+        self._locks.keep_transaction(is_kept=True)
         number = self._savepoints.number_to_set(self._written)
         async with aclosing(self.of_ledger().run(query, savepoint=number)) as parts:
             async for part in parts:
