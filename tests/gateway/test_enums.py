@@ -33,6 +33,12 @@ READS = [
     "SELECT id FROM t WHERE m = 'ok' OR m IN ('sad', 'happy') ORDER BY id",
     "SELECT m, count(*) FROM t GROUP BY m ORDER BY m",
 ]
+OF_RAILS = """DO $$ BEGIN
+    IF NOT EXISTS (
+        SELECT 1 FROM pg_type t JOIN pg_namespace n ON t.typnamespace = n.oid
+        WHERE t.typname = '{0}' AND n.nspname = ANY (current_schemas(false))
+    ) THEN CREATE TYPE "{0}" AS ENUM ('x'); END IF;
+END $$;"""
 CATALOGUE = [
     "SELECT typname, typtype, typcategory, typlen, format_type(t.oid, NULL), typelem::regtype::text, "
     "typarray::regtype::text, typinput::text FROM pg_type t JOIN pg_namespace n ON n.oid = typnamespace "
@@ -43,6 +49,8 @@ CATALOGUE = [
     "FROM information_schema.columns WHERE table_schema = 'public' ORDER BY table_name, ordinal_position",
     "SELECT attname, format_type(atttypid, atttypmod), attlen FROM pg_attribute "
     "WHERE attrelid = 't'::regclass AND attnum > 0 AND NOT attisdropped ORDER BY attnum",
+    "SELECT ('\"' || udt_schema || '\".\"' || udt_name || '\"')::regtype::text "
+    "FROM information_schema.columns WHERE table_name = 't' ORDER BY ordinal_position",
     "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1",
 ]
 
@@ -87,6 +95,8 @@ def test_expressions(judged):
         "CREATE TABLE c (o other REFERENCES k)",
         "CREATE TABLE c (m mood REFERENCES k ON DELETE CASCADE)",
         "INSERT INTO c VALUES ('sad')",
+        "ALTER TABLE t ALTER m TYPE varchar(9)",
+        "INSERT INTO t (id) VALUES (8) RETURNING m",
     )
 
 
@@ -110,8 +120,9 @@ def test_definitions(judged):
         "DROP TYPE IF EXISTS x",
         ignoring.format("'", "mood"),
         ignoring.format("$$", '"public"."Other Mood"'),
-        "ALTER TYPE \"Other Mood\" ADD VALUE 'a'",
-        "ALTER TYPE \"Other Mood\" RENAME VALUE 'a' TO 'b'",
+        OF_RAILS.format("mood"),
+        OF_RAILS.format("rails_mood"),
+        "ALTER TYPE \"Other Mood\" ADD VALUE 'b'",
         'ALTER TYPE "Other Mood" RENAME TO mood',
         "ALTER TABLE t ADD o \"Other Mood\" NOT NULL DEFAULT 'b'",
         "ALTER TABLE t RENAME m TO n",
@@ -132,7 +143,7 @@ def test_definitions(judged):
 
 
 def test_the_usual_replacement_leaves_the_past_as_it_was(judged, sql, ledger):
-    judged(*FILLED, "ALTER TABLE t DROP ms")
+    judged(*FILLED)
     past = f"SELECT id, m FROM t AS OF SEQ {ledger.table('t').read_seq} WHERE m >= 'sad'::mood ORDER BY m, id"
     before = outcome(sql, past)
     assert outcome(sql, "ALTER TYPE mood RENAME VALUE 'ok' TO 'fine'") == "0A000"
@@ -148,6 +159,10 @@ def test_the_usual_replacement_leaves_the_past_as_it_was(judged, sql, ledger):
         "ROLLBACK TO s",
         "ALTER TABLE t ALTER m TYPE mood USING replace(m::text, 'ok', 'fine')::mood",
         "ALTER TABLE t ALTER m SET DEFAULT 'fine'",
+        "SAVEPOINT s",
+        "DROP TYPE mood_old",
+        "ROLLBACK TO s",
+        "ALTER TABLE t DROP ms",
         "DROP TYPE mood_old",
         "COMMIT",
         "SELECT * FROM t ORDER BY m, id",

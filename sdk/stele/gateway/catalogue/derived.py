@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from stele.gateway.catalogue.enums import add_enums
+from stele.gateway.catalogue.enums import add_enums, name_forms
 from stele.gateway.catalogue.procedures import add_procedures
 from stele.gateway.catalogue.rows import SCHEMAS, Rows
 from stele.gateway.catalogue.system_types import TYPES
 from stele.gateway.catalogue.values import TYPE_SPELLINGS
 from stele.query.postgres.key_names import ACTIONS
-from stele.query.postgres.quoting import quote_ident
 
 _PUBLIC = SCHEMAS["public"]
 
@@ -27,18 +26,16 @@ def _add_spellings(rows: Rows) -> None:
 
     They resolve a name that a query computes, such as `format('%I.%I', …)`.
     """
-
-    def forms(name: str) -> list[str]:
-        return [quote_ident(name), '"' + name.replace('"', '""') + '"']
-
     for (schema, name), oid in rows.relations.items():
-        prefixes = [f"{each}." for each in forms(schema)]
-        prefixes += [f"{database}.{each}" for database in forms(rows.contents.database) for each in prefixes]
+        prefixes = [f"{each}." for each in name_forms(schema)]
+        prefixes += [
+            f"{database}.{each}" for database in name_forms(rows.contents.database) for each in prefixes
+        ]
         prefixes += [""] * (rows.texts["visible", oid, 0] == "True")
-        spellings = dict.fromkeys(prefix + each for prefix in prefixes for each in forms(name))
+        spellings = dict.fromkeys(prefix + each for prefix in prefixes for each in name_forms(name))
         rows.texts |= {("regclass spelling", oid, number): each for number, each in enumerate(spellings)}
     types = dict(TYPE_SPELLINGS)
-    for schema in forms("pg_catalog"):
+    for schema in name_forms("pg_catalog"):
         types |= {f"{schema}.{each}": name for name in TYPES for each in (name, f'"{name}"')}
     for number, (spelling, name) in enumerate(types.items()):
         rows.texts["regtype spelling", TYPES[name].oid, number] = spelling

@@ -7,6 +7,10 @@ from stele.query.postgres.quoting import quote_ident
 from stele.rules.declaration import Enum
 
 
+def name_forms(name: str) -> list[str]:
+    return [quote_ident(name), '"' + name.replace('"', '""') + '"']
+
+
 def add_enums(rows: Rows) -> None:
     for enum in rows.enums:
         _add_type(rows, enum, is_array=False)
@@ -18,22 +22,22 @@ def add_enums(rows: Rows) -> None:
 
 
 def _add_type(rows: Rows, enum: Enum, *, is_array: bool) -> None:
-    oid, prefix = enum.oid + is_array, "array" if is_array else "enum"
+    oid, typname, prefix = enum.oid + is_array, "_" * is_array + enum.name, "array" if is_array else "enum"
     if is_array:
         own = {"typtype": "b", "typcategory": "A", "typlen": -1, "typstorage": "x", "typelem": enum.oid}
     else:
         own = {"typtype": "e", "typcategory": "E", "typlen": 4, "typstorage": "p", "typarray": oid + 1}
     rows.of["pg_type"].append(
         dict(
-            own, oid=oid, typname="_" * is_array + enum.name, typnamespace=SCHEMAS["public"],
+            own, oid=oid, typname=typname, typnamespace=SCHEMAS["public"],
             typowner=rows.of["pg_roles"][0]["oid"], typbyval=not is_array, typisdefined=True, typdelim=",",
             typtypmod=-1, typinput=f"{prefix}_in", typoutput=f"{prefix}_out", typreceive=f"{prefix}_recv",
             typsend=f"{prefix}_send",
         )
     )  # fmt: skip
     schemas = [""] * ("public" in rows.contents.schemas) + ["public.", '"public".']
-    names = quote_ident(enum.name), '"' + enum.name.replace('"', '""') + '"'
-    spellings = [schema + name + "[]" * is_array for schema in schemas for name in names]
+    names = [each + "[]" * is_array for each in name_forms(enum.name)] + name_forms(typname)
+    spellings = [schema + name for schema in schemas for name in names]
     for key in (("regtype", oid, 0), ("format_type", oid, -1), ("format_type", oid, NO_MODIFIER)):
         rows.texts[key] = spellings[0]
     rows.texts |= {("regtype spelling", oid, number): each for number, each in enumerate(spellings)}

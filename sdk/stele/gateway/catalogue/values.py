@@ -88,7 +88,8 @@ def oid_named(rows: Rows, kind: str, text: str) -> int | None:
     """The OID of a relation, type, schema or role."""
     if kind == "regtype":
         found = type_named(re.sub(r"\([\d, ]+\)", "", text)) or _type_of_dialect(text)
-        return _enum_oid(rows, text) if found is None else TYPES[found].oid
+        oids = {each: key[1] for key, each in rows.texts.items() if key[0] == "regtype spelling"}
+        return oids.get(text if '"' in text else text.lower()) if found is None else TYPES[found].oid
     match kind, name_parts(text):
         case "regclass", (name,):
             places = [(schema, name) for schema in ("pg_catalog", *rows.contents.schemas)]
@@ -121,14 +122,6 @@ def _function_named(rows: Rows, kind: str, text: str) -> int:
         if rows.texts[kind, each["oid"], 0] == wanted:
             return int(each["oid"])
     raise unsupported(f"the {kind} {text}")
-
-
-def _enum_oid(rows: Rows, text: str) -> int | None:
-    element = text.rstrip().removesuffix("[]")
-    oids: dict[object, int] = {("public", each.name): each.oid for each in rows.enums}
-    oids |= {(each.name,): each.oid for each in rows.enums if "public" in rows.contents.schemas}
-    oid = oids.get(tuple(name_parts(element) or ()))
-    return oid and oid + (element != text.rstrip())
 
 
 def common_type(values: Sequence[Value]) -> str:

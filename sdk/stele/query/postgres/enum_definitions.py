@@ -6,13 +6,14 @@ definition. Each column has a copy of its type, which changes in the same transa
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import count
 from zlib import crc32
 
 from msgspec.structs import replace
 
 from stele.query.postgres.enums import ENUM_OIDS, enums_in, known, oid_of
+from stele.query.postgres.identity_parser import SERIALS
 from stele.query.postgres.relations import Tables
 from stele.query.postgres.schema_steps import ChangeTypes, Redeclare, Step
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, LIMIT_EXCEEDED, NOT_SUPPORTED, Invalid
@@ -54,36 +55,34 @@ def alter_type(reader: TokenReader, tables: Tables) -> list[Step]:
     if reader.take_all("RENAME", "TO"):
         _check_free(tables, name := reader.name())
         return _steps(tables, {old.oid: replace(old, name=name.text)})
-    labels = [*old.labels]
-    if reader.take_all("ADD", "VALUE"):
-        is_optional, label = reader.take_all("IF", "NOT", "EXISTS"), _label(reader)
-        side = reader.take("BEFORE", "AFTER")
-        neighbour = _label(reader) if side else ""
-        if is_optional and label in labels:
-            return []
-        labels.insert(_place(old, neighbour) + (side.word == "AFTER") if side else len(labels), label)
-    elif reader.take_all("RENAME", "VALUE"):
-        place, _, label = _place(old, _label(reader)), reader.need("TO"), _label(reader)
-        labels[place] = label
-        if label not in old.labels and (user := next(_users(tables, old), None)):
-            message = f"RENAME VALUE is not supported, because {user} stores the labels: {_REPLACING}"
-            raise Invalid(NOT_SUPPORTED, message)
-    else:
+    if reader.take_all("RENAME", "VALUE"):
+        raise reader.unsupported("RENAME VALUE", 0, _REPLACING)
+    if not reader.take_all("ADD", "VALUE"):
         raise reader.unsupported("this change of a type")
+    is_optional, label = reader.take_all("IF", "NOT", "EXISTS"), _label(reader)
+    side = reader.take("BEFORE", "AFTER")
+    neighbour = _label(reader) if side else ""
     if label in old.labels:
+        if is_optional:
+            return []
         raise Invalid("42710", f'enum label "{label}" already exists')
-    return _steps(tables, {old.oid: replace(old, labels=tuple(labels))})
+    if side and neighbour not in old.labels:
+        raise Invalid(INVALID_ARGUMENT, f'"{neighbour}" is not an existing enum label')
+    place = old.labels.index(neighbour) + (side.word == "AFTER") if side else len(old.labels)
+    return _steps(tables, {old.oid: replace(old, labels=(*old.labels[:place], label, *old.labels[place:]))})
 
 
 def drop_types(reader: TokenReader, tables: Tables) -> list[Step]:
     is_optional, names = reader.take_all("IF", "EXISTS"), reader.listed(reader.table_name)
     cascades = not reader.take("RESTRICT") and reader.take("CASCADE")
-    dropped = [_named(each) for each in names if known(each.text) or not is_optional]
-    for each in dropped:
-        if user := next(_users(tables, each), None):
-            message = f"cannot drop type {each.name} because {user} depends on it: drop the column first"
-            raise Invalid(NOT_SUPPORTED if cascades else "2BP01", message)
-    return _steps(tables, {each.oid: None for each in dropped}) if dropped else []
+    dropped = dict.fromkeys([_named(each).oid for each in names if known(each.text) or not is_optional])
+    for table in tables.values():
+        for each in table.sql.columns:
+            if isinstance(each.type, Enum) and each.type.oid in dropped:
+                user = f"column {each.label or each.name} of table {table.label}"
+                message = f"cannot drop type {each.type} because {user} depends on it: drop the column first"
+                raise Invalid(NOT_SUPPORTED if cascades else "2BP01", message)
+    return _steps(tables, dropped) if dropped else []
 
 
 def _label(reader: TokenReader) -> str:
@@ -92,12 +91,6 @@ def _label(reader: TokenReader) -> str:
     if len(reader.token.value.encode()) > LABEL_SIZE_BYTES_MAX:
         raise reader.error("42602", f"the label of an enum has at most {LABEL_SIZE_BYTES_MAX} bytes")
     return reader.advance().value
-
-
-def _place(enum: Enum, label: str) -> int:
-    if label not in enum.labels:
-        raise Invalid(INVALID_ARGUMENT, f'"{label}" is not an existing enum label')
-    return enum.labels.index(label)
 
 
 def _enums(tables: Tables) -> dict[int, Enum]:
@@ -111,17 +104,10 @@ def _named(name: Identifier) -> Enum:
 
 
 def _check_free(tables: Tables, name: Identifier) -> None:
-    if name.text in OIDS or oid_of(name.text):
+    if name.text in OIDS or name.text in SERIALS or oid_of(name.text):
         raise Invalid(NOT_SUPPORTED, f'the name "{name.text}" is reserved for types: choose another', name.at)
     if known(name.text) or table_labelled(tables.values(), name.text):
         raise Invalid("42710", f'type "{name.text}" already exists', name.at)
-
-
-def _users(tables: Tables, enum: Enum) -> Iterator[str]:
-    for table in tables.values():
-        for each in table.sql.columns:
-            if isinstance(each.type, Enum) and each.type.oid == enum.oid:
-                yield f"column {each.label or each.name} of table {table.label}"
 
 
 def _steps(tables: Tables, changes: Mapping[int, Enum | None]) -> list[Step]:

@@ -213,7 +213,7 @@ def type_named(name: str, arguments: Sequence[int] = (), at: int = 0) -> Type:
     if name.startswith("_") and (name in OIDS or enums.oid_of(name)):
         return type_named(name[1:], arguments, at).array
     found = _ALIASES.get(name, name)
-    if found not in LISTED and (enum := enums.known(name)):
+    if enum := enums.known(name):
         if arguments:
             raise Invalid("42601", f'type modifier is not allowed for type "{name}"', at)
         return Type.of_enum(enum)
