@@ -68,8 +68,10 @@ MIGRATIONS = (
         ALTER TABLE players DROP email;
         ALTER TABLE players ADD mail text;
         UPDATE players SET mail = 'new@x' WHERE id = 3;
-        CREATE TABLE games (starts time PRIMARY KEY, lasts interval, host inet, fee decimal(65, 30));
-        INSERT INTO games VALUES ('9:30', '90 minutes', '::0:1', 2.5);
+        CREATE TABLE games (starts time PRIMARY KEY, lasts interval, host text, fee int);
+        INSERT INTO games VALUES ('9:30', '90 minutes', '::0:1', 5);
+        ALTER TABLE games ALTER host TYPE inet USING host::inet,
+            ALTER fee TYPE decimal(65, 30) USING fee / 2.0;
         CREATE UNIQUE INDEX one_mail ON players (lower(mail)) WHERE level = 5;
         COMMENT ON TABLE clubs IS 'the league';
         COMMENT ON COLUMN players.level IS 'from 1 to 9'""",

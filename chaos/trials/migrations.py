@@ -36,6 +36,7 @@ _MIGRATION = (
     "ALTER TABLE parents ADD new int NOT NULL DEFAULT 1",
     "CREATE TABLE t{number} (id serial PRIMARY KEY, lasts interval DEFAULT '1 day')",
     "INSERT INTO t{number} DEFAULT VALUES",
+    "ALTER TABLE t{number} ALTER lasts DROP DEFAULT, ALTER lasts TYPE text",
     "ALTER TABLE parents RENAME new TO c{number}",
 )
 _WRITES = (

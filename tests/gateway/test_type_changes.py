@@ -139,6 +139,28 @@ def test_the_past_keeps_its_types(sql, ledger):
     assert outcome(sql, revisions) == [("[1]",), ([1],)]
 
 
+def test_an_erased_row_stays_erased_and_a_held_one_keeps_its_revisions(sql, ledger):
+    sql("CREATE TABLE t (id int PRIMARY KEY, c text)")
+    sql("INSERT INTO t VALUES (1, '1'), (2, 'no number')")
+    ledger.erase("t", "2", "all", reason="asked")
+    ledger.place_hold("t", key="1", reason="audit")
+    sql("ALTER TABLE t ALTER c TYPE int USING c::int")
+    assert outcome(sql, "SELECT * FROM t") == [(1, 1)]
+    revisions = "SELECT data -> 'c' FROM history(t) h ORDER BY h.metadata.id, h.metadata.version"
+    assert outcome(sql, revisions) == [("1",), (1,), (None,)]
+
+
+def test_an_index_must_take_the_new_type(judged):
+    judged(
+        "CREATE TABLE t (id int PRIMARY KEY, c varchar(9))",
+        "CREATE INDEX of_prefixes ON t (c varchar_pattern_ops)",
+        *alter("ALTER c TYPE text", "ALTER c TYPE int USING c::int"),
+        "DROP INDEX of_prefixes",
+        "CREATE INDEX ON t (c DESC)",
+        *alter("ALTER c TYPE json USING c::json", "ALTER c TYPE int USING c::int"),
+    )
+
+
 def test_write_once_rows_and_keys_stay(sql):
     sql("CREATE TABLE t (id int PRIMARY KEY, c int, d int) WITH (write_once = true)")
     sql("INSERT INTO t VALUES (1, 1)")

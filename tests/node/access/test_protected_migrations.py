@@ -45,6 +45,8 @@ UPDATES = (
     "ALTER TABLE t DROP i",
     "ALTER TABLE t DROP i, ADD i int DEFAULT 8",
     "ALTER TABLE t RENAME a TO b",
+    "ALTER TABLE t ALTER a TYPE int USING a + 1",
+    "ALTER TABLE t ALTER i TYPE text USING NULL",
 )
 FORBIDDEN = {
     "write-once": (*REPLACEMENTS, *DELETES, *UPDATES),

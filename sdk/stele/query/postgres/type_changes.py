@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC
+from itertools import zip_longest
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -125,7 +126,8 @@ def check_constraints(entry: TableEntry, others: Sequence[TableEntry], changes: 
             own = {each.name: each for each in columns_in(child).values()}
             parent = with_not_nulls(entries[key.table].declaration or Declaration(), entries[key.table].sql)
             for path, wanted in zip(key.fields, key_fields(parent), strict=False):
-                if len(path) == 1 and of_field(own[path[0]]).element.category != of_field(wanted).category:
+                given, needed = of_field(own[path[0]]).element, of_field(wanted)
+                if len(path) == 1 and (given.category, given.enum) != (needed.category, needed.enum):
                     raise Invalid(WRONG_TYPE, f'foreign key constraint "{key.name}" cannot be implemented')
 
 
@@ -164,6 +166,12 @@ def conversion_step(
             field_named([fields[name] for name in changes], one) for one in indexed_columns(sql, each.fields)
         )
     ]
+    for index in indexes:
+        for path, options in zip_longest(index.fields, sql.index(index.name).options, fillvalue=""):
+            new = of_field(changes[name].new).name if (name := path_of(path)[0]) in changes else "text"
+            if new == "json" or ("_ops" in options and new not in ("text", "varchar")):
+                message = f'index "{sql.index_label(index.name)}" has no operator class for type {new}'
+                raise Invalid("42704" if new == "json" else WRONG_TYPE, message)
     inputs = inputs_of(sql.computed.values())
     is_recomputed = any(name in inputs and each.old.type != each.new.type for name, each in changes.items())
     assignments = [
