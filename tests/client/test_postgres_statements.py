@@ -303,6 +303,18 @@ async def test_a_cosigned_answer_covers_the_time_zone(cluster, sql):
         verify_query_receipt(json.dumps(receipt | {"time_zone": "America/Lima"}).encode(), policy)
 
 
+async def test_a_cosigned_answer_covers_the_interval_style(cluster, sql):
+    statement = Statement(
+        "SELECT interval '1 day'::text FROM invoices WHERE no = 7", interval_style="iso_8601"
+    )
+    policy = TrustPolicy.parse((cluster.root / "trust.policy").read_text())
+    assert (await sql.cosigned(statement)).rows == [["P1D"]]
+    receipt = post(cluster, "query/cosigned", statement.members()).json
+    del receipt["interval_style"]
+    with pytest.raises(VerificationError):
+        verify_query_receipt(json.dumps(receipt).encode(), policy)
+
+
 async def test_an_index_of_the_past_keeps_the_rules_of_the_dialect(client, sql, table):
     await run(sql, f"CREATE INDEX ON {table} (n)")
     seq = (await client.ledger("books").table(table)).read_seq
@@ -332,6 +344,8 @@ async def test_a_default_keeps_the_instant_of_the_session_that_defined_it(sql):
         ({"strict": True}, {"field": "strict"}),
         ({"time_zone": "../UTC"}, {"sqlstate": "22023"}),
         ({"dialect": "partiql", "time_zone": "UTC"}, {"field": "time_zone"}),
+        ({"interval_style": "sql_standard"}, {"field": "interval_style"}),
+        ({"dialect": "partiql", "interval_style": "postgres"}, {"field": "interval_style"}),
         ({"parameter_types": ["nothing"]}, {"status": 422}),
         ({"dialect": "partiql", "parameter_types": ["int4"]}, {"field": "parameter_types"}),
     ],

@@ -24,6 +24,7 @@ def test_advice_keeps_the_sqlstate_and_is_in_the_message(database):
         connection.execute("CREATE TABLE t (id int PRIMARY KEY)")
         for statement, sqlstate, remedy in (
             ("CREATE SEQUENCE s", "0A000", "GenerationType.IDENTITY"),
+            ('CREATE EXTENSION IF NOT EXISTS "plpgsql"', "0A000", "db/schema.rb"),
             ("SELECT nextval('s')", "42P01", "GenerationType.IDENTITY"),
         ):
             with pytest.raises(psycopg.Error) as raised:

@@ -103,6 +103,7 @@ function ofCosigned({ answer: { receipt, signers, replicas, tables, caveat }, pr
     Dialect: receipt.dialect === "partiql" ? undefined : receipt.dialect,
     Mode: receipt.strict ? "strict" : undefined,
     "Time zone": receipt.time_zone,
+    "Interval style": receipt.interval_style,
     "Time asked for": receipt.as_of && timeOf(receipt.as_of),
     "As of": blockAt(receipt.read_seq, receipt.at),
     "Tables read": tables ? element("div", tables.length ? tables.map(tableLine) : "none") : "The receipt does not record its tables.",

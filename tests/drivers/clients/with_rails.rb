@@ -52,8 +52,10 @@ class Charge < ActiveRecord::Base
   attribute :period, :interval
 end
 
-def show_schema
-  puts ActiveRecord::SchemaDumper.dump(ActiveRecord::Base.connection, StringIO.new).string.lines.grep_v(/extension|^\s*(#|$)/)
+# The text of schema.rb, without comments and without PostgreSQL's extension plpgsql.
+def schema
+  dumped = ActiveRecord::SchemaDumper.dump(ActiveRecord::Base.connection, StringIO.new).string
+  dumped.lines.grep_v(/enable_extension|^\s*(#|$)/).join
 end
 
 def show_error
@@ -94,10 +96,13 @@ Dir.mktmpdir do |folder|
   ActiveRecord::Base.connection.execute("INSERT INTO members (name, created_at, updated_at) VALUES ('Max', now(), now())")
   ActiveRecord::Base.connection.execute("INSERT INTO fees (member_id) VALUES (1)")
   migrations.migrate
-  show_schema
+  puts dumped = schema
   work
   migrations.rollback
-  show_schema
+  puts schema
   migrations.rollback
   p ActiveRecord::Base.connection.tables.sort
+  File.write("#{folder}/schema.rb", dumped)
+  2.times { load "#{folder}/schema.rb" }
+  puts schema
 end

@@ -9,6 +9,10 @@ DELETES = (
     "in one statement or transaction. A key on nested fields, or to a table without a primary key, "
     "can only be dropped"
 )
+EXTENSIONS = (
+    "if nothing uses the extension, leave the statement out "
+    '(Rails: the line enable_extension "plpgsql" in db/schema.rb)'
+)
 SEQUENCES = (
     "use a serial or identity column (Django: BigAutoField; GORM: the tag autoIncrement; "
     "Drizzle: generatedAlwaysAsIdentity(); JPA: GenerationType.IDENTITY)"

@@ -8,7 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from stele.query.errors import QueryInvalid
-from stele.query.postgres.advice import SEQUENCES
+from stele.query.postgres.advice import EXTENSIONS, SEQUENCES
 from stele.query.postgres.columns import type_of
 from stele.query.postgres.comments import comment
 from stele.query.postgres.default_times import as_defined
@@ -107,8 +107,8 @@ class DefinitionParser(IdentityParser):
         }
         if tag in _RENAMING and (steps := self._rename(tag)) is not None:
             return steps, tag
-        if tag == "CREATE SEQUENCE":
-            raise self.error(NOT_SUPPORTED, f"{tag} is not supported: {SEQUENCES}", 0)
+        if advice := {"CREATE SEQUENCE": SEQUENCES, "CREATE EXTENSION": EXTENSIONS}.get(tag):
+            raise self.error(NOT_SUPPORTED, f"{tag} is not supported: {advice}", 0)
         if tag not in parsers:
             raise self.unsupported(tag[:60], 0)
         return parsers[tag](), tag
