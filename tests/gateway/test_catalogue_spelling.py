@@ -158,6 +158,19 @@ def test_long_and_odd_names(both):
     both(f"DROP INDEX i{LONG}", 'DROP INDEX "by state"', names)
 
 
+def test_dropping_a_column_of_the_primary_key_drops_the_key(both):
+    keys = "SELECT conname FROM pg_constraint WHERE connamespace = 'public'::regnamespace ORDER BY 1"
+    both(
+        "CREATE TABLE a (name text, token int CHECK (token > 0), PRIMARY KEY (name, token))",
+        "CREATE TABLE b (name text, token int, FOREIGN KEY (name, token) REFERENCES a)",
+        "INSERT INTO a VALUES ('x', 1), ('y', 1)",
+        "ALTER TABLE a DROP name CASCADE",
+        keys,
+    )
+    both("INSERT INTO a VALUES (1), (2)", "UPDATE a SET token = token + 1", "SELECT * FROM a ORDER BY 1")
+    both("DELETE FROM a", "ALTER TABLE a ADD PRIMARY KEY (token)", keys)
+
+
 async def test_a_long_name_of_another_interface_stays_whole(database, stele_ledger):
     name = "t" * 70
     await stele_ledger.query(f"CREATE TABLE {name} ({name} INT)")

@@ -271,7 +271,7 @@ class DefinitionParser(IdentityParser):
             if is_constraint:
                 draft.drop_constraint(name, is_optional, cascades=cascades)
             elif draft.has(name) or not is_optional:
-                draft.drop_column(name)
+                draft.drop_column(name, cascades=cascades)
         elif self.take("ALTER"):
             self.take("COLUMN")
             self._alter_column(draft, self.name())

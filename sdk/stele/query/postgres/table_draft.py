@@ -188,11 +188,14 @@ class TableDraft:
             raise Invalid(INVALID_ARGUMENT, message, name.at)
         self._restarts.append(Restart(self.table.name, self.column(name).name, number))
 
-    def drop_column(self, name: Identifier) -> None:
+    def drop_column(self, name: Identifier, *, cascades: bool) -> None:
         """Drop a column with its constraints and indexes. Each row keeps its value until its next write."""
+        if self.column(name).name in self.declared.primary_key:
+            key = self.sql.index_label(key_name(self.table.name, self.declared))
+            self.drop_constraint(Identifier(key, at=name.at), False, cascades=cascades)
         field, declared = self.column(name), self.declared
-        if field.name in declared.primary_key or len(declared.fields) == 1:
-            raise unsupported("dropping the only column, or a column of the primary key,", name.at)
+        if len(declared.fields) == 1:
+            raise unsupported("dropping the only column", name.at)
         self.change(
             fields=tuple([each for each in declared.fields if each is not field]),
             checks=tuple([each for each in declared.checks if field.name not in columns_of(each.condition)]),
