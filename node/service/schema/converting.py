@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable
-from typing import Protocol
+from typing import Protocol, cast
 
 from msgspec.structs import replace
 
@@ -17,6 +17,7 @@ from stele.query.syntax.schema import DropIndex
 from stele.rules.sql import NO_SQL
 from stele.rules.table import TableEntry
 from stele.wire.postgres import QUERY_CANCELED
+from storage.view import TableInfo
 
 _TOO_LARGE = (
     "its rows need new revisions, which exceed the limits of a transaction. Stop the writes. Add a column of "
@@ -43,7 +44,7 @@ async def convert(defining: Defining, step: Convert, run: RunStatement) -> None:
                 raise
     require(defining.sender.principal, "read", view.ledger, change.table)
     require(defining.sender.principal, "write", view.ledger, change.table)
-    former = view.table(change.table).entry
+    former = cast("TableInfo", view.table(change.table)).entry
     for each in step.indexes:  # The old values may not fit them, or may collide with new ones.
         await defining.drop_index(DropIndex(each.table, each.name))
     # The UPDATE checks each row that it changes, and its scan conflicts with all concurrent writes.
