@@ -61,7 +61,7 @@ MIGRATIONS = (
     ),
     Migration(
         """ALTER TABLE players ADD level int NOT NULL DEFAULT 5;
-        CREATE INDEX by_level ON players (level);
+        CREATE INDEX by_level ON players (level) INCLUDE (id);
         UPDATE players SET level = 6 WHERE id = 2;
         ALTER TABLE clubs ADD land text DEFAULT 'nl';
         CREATE UNIQUE INDEX one_name ON clubs (land, name);

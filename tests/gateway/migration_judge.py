@@ -73,6 +73,7 @@ DEFINITIONS = {
     "CREATE UNIQUE INDEX {new_index} ON {table} ({column})": 1,
     "CREATE UNIQUE INDEX {new_index} ON {table} ({number}) WHERE {column} IS NULL": 1,
     "CREATE INDEX {new_index} ON {table} ({column}) WHERE {number} > 1": 0.5,
+    "CREATE INDEX {new_index} ON {table} ({column}) INCLUDE ({number})": 0.5,
     "ALTER INDEX {index} RENAME TO {new_index}": 1,
     "DROP INDEX {index}": 2,
     "COMMENT ON TABLE {table} IS '{note}'": 0.5,

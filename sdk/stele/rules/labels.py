@@ -90,7 +90,9 @@ def sql_with_names(sql: Sql, names: Mapping[str, str]) -> Sql:
     ]
     for index in sql.indexes:
         computed = [replace(each, operand=_condition(names, each.operand)) for each in index.computed]
-        sql = sql.with_index(index.name, computed=tuple(computed)) if computed else sql
+        included = [names.get(each, each) for each in index.included]
+        if computed or included:
+            sql = sql.with_index(index.name, computed=tuple(computed), included=tuple(included))
     return replace(sql, columns=tuple(columns), foreign_keys=tuple(keys))
 
 

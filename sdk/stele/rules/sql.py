@@ -54,6 +54,8 @@ class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     """For each column, its operator class and direction, as in `text_pattern_ops DESC`. Only the catalogue
     shows them, because an index serves both directions, and texts have one order."""
     computed: tuple[Computed, ...] = ()
+    included: tuple[str, ...] = ()
+    """The columns of INCLUDE. The index does not store them, but it ends when one of them is dropped."""
 
 
 class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

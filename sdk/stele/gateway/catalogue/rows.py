@@ -43,6 +43,7 @@ _PUBLIC, _OWNER, _HEAP, _BTREE = SCHEMAS["public"], 10, 2, 403
 _OIDS = range(16_384, 1 << 31)
 """The OIDs available for user objects. They stay below 2**31, because JDBC reads them as signed."""
 _COLLATIONS = {"text": 100, "varchar": 100, "bpchar": 100, "name": 950}
+_INDEXED_AS = {"varchar": "text", "cidr": "inet"}
 _BITS = {"int2": 16, "int4": 32, "int8": 64, "float4": 24, "float8": 53}
 _SETTINGS = {"default_table_access_method": "heap", "max_identifier_length": "63", "max_index_keys": "32"}
 _CONSTRAINTS = {"p": "PRIMARY KEY", "f": "FOREIGN KEY", "c": "CHECK", "u": "UNIQUE"}
@@ -104,6 +105,7 @@ class Rows:
         self.relations: dict[tuple[str, str], int] = {}
         """OIDs by schema and name."""
         self._taken: set[int] = set()
+        self._operator_classes: dict[str, int] = {}
         self._zone_name = contents.settings.get("TimeZone", "UTC")
         self._add_system()
         self._add_types()
@@ -317,37 +319,55 @@ class Rows:
             if call := computed.get(path[0]):
                 enclosed[place], parts[place] = _call_texts(table, call)
                 expressions[place], columns[place] = enclosed[place], _Column(call.function, TEXT)
+        covered = [*filter(None, table.numbers(table.sql.index(name).included))]  # PartiQL may drop some.
+        included = [table.columns[each - 1].name for each in covered]
         self._add_class(
             "public",
             name,
             oid,
-            [_Column(*each[:2]) for each in columns],
+            [_Column(*each[:2]) for each in (*columns, *[table.columns[each - 1] for each in covered])],
             relkind="i",
             relam=_BTREE,
             relpages=1,
         )
         options = table.sql.index(name).options or [""] * len(paths)
         self._add(
-            "pg_index", indexrelid=oid, indrelid=table.oid, indnatts=len(paths), indnkeyatts=len(paths),
+            "pg_index", indexrelid=oid, indrelid=table.oid, indnkeyatts=len(paths),
             indisunique=unique, indisprimary=oid == table.key_oid, indimmediate=True, indisvalid=valid,
-            indisready=True, indislive=True, indkey=numbers, indclass=[0] * len(paths),
+            indisready=True, indislive=True, indnatts=len(paths) + len(covered), indkey=numbers + covered,
+            indclass=[*map(self._operator_class, columns, options)],
             indcollation=[_collation(each.type.name) for each in columns],
             indoption=[*map(_option_bits, options)],
             indexprs=", ".join(compress(expressions, map(not_, numbers))) or None, indpred=where[0] or None,
         )  # fmt: skip
         self._describe("pg_class", oid, table.sql.index(name).comment)
         start = f"CREATE {'UNIQUE ' * unique}INDEX {quote_ident(name)} ON"
+        include = f" INCLUDE ({_listed(included)})" if included else ""
         end, pretty_end = [
-            f"USING btree ({_joined(listed, options)}){condition and ' WHERE '}{condition}"
+            f"USING btree ({_joined(listed, options)}){include}{condition and ' WHERE '}{condition}"
             for listed, condition in zip((enclosed, parts), where, strict=True)
         ]
         definition = f"{start} public.{quote_ident(table.info.name)} {end}"
         self.texts["index", oid, 0] = definition
         self.texts["index", oid, -1] = f"{start} {self._shown(table)} {pretty_end}"
+        parts += map(quote_ident, included)
         self.texts |= {("index", oid, number): part for number, part in enumerate(parts, 1)}
         self._add(
             "pg_indexes", schemaname="public", tablename=table.info.name, indexname=name, indexdef=definition
         )
+
+    def _operator_class(self, column: _Column, options: str) -> int:
+        """The OID of an indexed column's operator class. pg_opclass lists only the classes in use."""
+        kind = "array" if column.type.is_array else _INDEXED_AS.get(column.type.name, column.type.name)
+        usual = f"{'enum' if column.type.category == 'E' else kind}_ops"
+        name = next((each for each in options.split() if each.endswith("_ops")), usual)
+        if name not in self._operator_classes:
+            oid = self._operator_classes[name] = self._oid("operator class", name)
+            self._add(
+                "pg_opclass", oid=oid, opcmethod=_BTREE, opcname=name, opcnamespace=SCHEMAS["pg_catalog"],
+                opcowner=_OWNER, opcdefault=name == usual,
+            )  # fmt: skip
+        return self._operator_classes[name]
 
     def _add_constraints(self, table: _Table) -> None:
         declaration = table.info.declaration or Declaration()

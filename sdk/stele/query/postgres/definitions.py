@@ -490,13 +490,14 @@ class DefinitionParser(IdentityParser):
         if self.take("USING") and not self.take("BTREE"):
             raise self.unsupported("an index method other than btree")
         elements = self.enclosed(lambda: self._indexed(draft))
+        included = self.enclosed(self.name) if self.take("INCLUDE") else ()
         self.take_all("NULLS", "DISTINCT")
-        self._refuse("INCLUDE", "NULLS", "WITH", "TABLESPACE")
+        self._refuse("NULLS", "WITH", "TABLESPACE")
         where = self.expression() if self.take("WHERE") else None
         if name is not None and is_optional and name.text in relations_of(self._tables):
             self._ignore_index(draft, name.text, elements, where, is_unique)
             return []
-        draft.add_index(name, elements, is_unique, where=where)
+        draft.add_index(name, elements, is_unique, where=where, included=included)
         return draft.alteration()
 
     def _ignore_index(
@@ -525,6 +526,7 @@ class DefinitionParser(IdentityParser):
             raise self.unsupported(
                 f"an index on {function}() of a column that is not text or varchar", name.at
             )
+        self._refuse("COLLATE")
         # With the C collation, these operator classes have the order of the usual ones.
         operators = self.take("TEXT_PATTERN_OPS", "VARCHAR_PATTERN_OPS")
         if operators and draft.column_type(name) not in _TEXTS:

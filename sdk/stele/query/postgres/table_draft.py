@@ -205,7 +205,8 @@ class TableDraft:
         self.sql = self.sql.pruned(self.declared)
         for index in self.table.indexes:
             paths = [*index.fields, *filter(None, [index.sum])]
-            if folded(field.name) in map(folded, indexed_columns(self.table.sql, paths)):
+            used = *indexed_columns(self.table.sql, paths), *self.table.sql.index(index.name).included
+            if folded(field.name) in map(folded, used):
                 self.drop_index(index.name)
 
     def _former_columns(self) -> list[str]:
@@ -329,12 +330,14 @@ class TableDraft:
         *,
         is_constraint: bool = False,
         where: syntax.Node | None = None,
+        included: Sequence[Identifier] = (),
     ) -> None:
         self._listed([each.column for each in elements if not each.function])
         if name is not None and name.text in self._relations:
             raise exists(name)
         suffix = "key" if is_constraint else "idx"
         words = [each.function or each.column.text for each in elements]
+        words += [each.text for each in included]
         label = self._free_name(words, suffix, self._relations) if name is None else name.text
         taken = [each.name for each in self.table.indexes if each.name not in self._dropped]
         taken += [each.name for each in self._created]
@@ -342,6 +345,7 @@ class TableDraft:
         text = self._new_index(label, re.sub(r"^-|[^A-Za-z0-9_-]", "_", label), taken)
         options = tuple([each.options for each in elements])
         self.sql = self.sql.with_index(text, options=options if any(options) else ())
+        self.sql = self.sql.with_index(text, included=tuple([self.column(each).name for each in included]))
         names = []
         for column, function, _ in elements:
             field = Condition("field", path=(stored := self.column(column).name,))
