@@ -131,10 +131,10 @@ def test_partiql_changes_the_columns_of_an_index_only_after_dropping_it(ledger, 
 
 
 @pytest.mark.usefixtures("indexed")
-def test_one_of_two_concurrent_duplicates_fails(database, sql):
+def test_one_of_two_concurrent_duplicates_fails(database, ledger):
     with psycopg.connect(database.dsn) as other:
         other.execute("INSERT INTO t (id, mail, live) VALUES (3, 'bo', true)")
-        sql("INSERT INTO t (id, mail, live) VALUES (4, 'BO', true)")
+        ledger.put("t", "4", {"id": 4, "mail": "BO", "live": True})  # It does not wait for the lock.
         assert outcome(other, "COMMIT")[0] in ("40001", "23505")
 
 

@@ -128,6 +128,7 @@ def test_eight_connections_update_one_row_without_a_failure(shop, kind, rounds):
     [
         (ADD, LOCK, [(1,)]),
         (ADD, "SELECT n FROM t WHERE tag = 'x' FOR SHARE", [(1,)]),
+        ("SELECT * FROM t FOR UPDATE", "UPDATE t SET n = 1 WHERE tag = 'x'", "UPDATE 1"),
         (
             ADD,
             "SELECT u.id FROM t, t u WHERE t.id = 2 AND u.n = 0 ORDER BY 1 LIMIT 1 FOR UPDATE OF u",
@@ -219,6 +220,25 @@ def test_an_idle_transaction_with_a_locked_row_does_not_expire(shop, monkeypatch
     # A new transaction ends the expired ones.
     eventually(lambda: outcome(other, "BEGIN; SELECT 1; COMMIT") and len(sessions) < 2, "one has expired")
     assert outcome(shop.a, f"{ADD}; COMMIT") == "COMMIT"
+
+
+def test_a_wait_ends_with_the_leadership(shop):
+    async def step_down():
+        shop.node.node.services.sessions._end_all()
+
+    shop.a.execute(f"BEGIN; {LOCK}")
+    waiting = shop.waiting(shop.b, f"BEGIN; {ADD}; COMMIT")
+    shop.node.run(step_down())
+    assert (waiting.result(HANG_S), outcome(shop.a, ADD), shop.claims()) == ("40001", "40001", [])
+
+
+def test_a_duplicate_in_a_computed_index_waits(shop):
+    shop.a.execute("CREATE UNIQUE INDEX ON t (lower(tag)) WHERE n > 0")
+    shop.a.execute("BEGIN; INSERT INTO t VALUES (4, 1, NULL, 'Z'), (5, 0, NULL, 'Z')")
+    assert outcome(shop.b, "INSERT INTO t VALUES (6, 0, NULL, 'z')") == "INSERT 0 1"
+    waiting = shop.waiting(shop.b, "BEGIN; INSERT INTO t VALUES (7, 1, NULL, 'z')")
+    shop.a.execute("COMMIT")
+    assert waiting.result(HANG_S) == "23505"
 
 
 def test_a_wait_has_a_bound(shop, monkeypatch):
