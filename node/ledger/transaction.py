@@ -160,6 +160,8 @@ class Transaction:
         """What SET CONSTRAINTS has chosen: whether a key is deferred, by its name, or by "" for all."""
         self.hidden_tables: set[str] = set()
         """The tables that were searched for referencing rows, although the client may not read them."""
+        self.lost_values: dict[tuple[str, tuple[str, ...]], set[str]] = {}
+        """Referenced unique values that writes have removed, by table and columns. Rollbacks keep them."""
         self.deletes_parents = False
         """Whether the commit deletes rows whose children the leader has looked for (key_actions.py)."""
         self.has_plans = False
@@ -478,10 +480,13 @@ class Transaction:
         wanted: IndexRange,
         limit: int,
         size_bytes_max: int = SCAN_SIZE_BYTES_MAX,
+        *,
+        only_absence: bool = False,
     ) -> IndexedPage:
         """Read a page of documents in an index range, including the transaction's own writes.
 
-        Adds the range up to the last document of the page to the read set.
+        Adds the range up to the last document of the page to the read set. With `only_absence`, only an
+        empty page is added.
         """
         page = self._view.index_range(table, index, wanted, limit, size_bytes_max)
         low, high, after, descending = wanted
@@ -502,6 +507,8 @@ class Transaction:
             count = _fitting(documents, limit, size_bytes_max)
             if count < len(documents):
                 documents, end = documents[:count], placed[count - 1][0]
+        if only_absence and documents:
+            return IndexedPage(documents, end)
         if (table, index) in self._pending.indexes:  # The commit checks for concurrent duplicates.
             for each in page.revisions:
                 self.remember_key(table, each.key)
@@ -523,7 +530,7 @@ class Transaction:
             self._reads.add_range(table, low, high, index)
             yield self._view.index_total(table, index, low, high)
         if provable is not None:
-            make = partial(Corrections, provable=provable, stored=partial(self._stored, table))
+            make = partial(Corrections, provable=provable, stored=partial(self.stored, table))
             basis = self.read_seq, self._view.erased(table), provable
             yield from self._writes.of(table).overlay(("totals", index), basis, make).within(ranges)
 
@@ -650,6 +657,10 @@ class Transaction:
         self._edits += 1
         if table not in self._table_ids or table not in self._declarations:
             self._table_ids[table] = self._open_table(table)
+        if self._view.references.unique_columns(table) and (old := self.get(table, key)):
+            for columns, value in self._view.references.lost(table, old.payload, document).items():
+                self.lost_values.setdefault((table, columns), set()).add(value)
+                self.grow(len(value))
         before = self._writes.payloads(table).get(key)
         self._writes.discard(table, key)
         if document is None and self.get(table, key) is None:
@@ -790,7 +801,7 @@ class Transaction:
         self._reads.add_key(table, key)
         return found if found is not None and found.op == "put" and found.erased_by is None else None
 
-    def _stored(self, table: str, key: str) -> bytes | None:
+    def stored(self, table: str, key: str) -> bytes | None:
         """A document of the snapshot, which is not added to the read set."""
         found = self._view.get(table, key)
         return found.payload if found is not None and found.op == "put" and found.erased_by is None else None

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Collection, Sequence, Set
+from collections.abc import Collection, Mapping, Sequence, Set
 from functools import partial
 from typing import Any
 
@@ -20,9 +20,13 @@ from stele.rules.errors import ConstraintViolated
 from stele.rules.index_layout import Document, key_in, keys_in, layout_of
 from stele.rules.initial_values import filled, initials_among, with_not_nulls
 from stele.rules.keys import check_key
-from stele.rules.references import with_keys
+from stele.rules.references import split_keys, with_keys
+from stele.rules.sql import NO_SQL
 from stele.rules.table import IndexDefinition, TableEntry
+from stele.rules.unique_parents import UniqueParents
+from storage.index.reading import IndexRange
 from storage.journal.blocks import Journal, decode_leaf
+from storage.keys import end_of
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 from storage.view import View
@@ -121,9 +125,18 @@ class Validation:
         """What is validated, for a request that resumes it; None if it cannot be resumed."""
         self._wanted = wanted = rules_in(entry)
         unproven = _unproven(before, wanted or Declaration())
-        self._entry = replace(
-            entry, declaration=unproven, sql=entry.sql and replace(entry.sql, foreign_keys=())
-        )
+        declared, sql = split_keys(unproven, entry.sql or NO_SQL)
+        if dropped is not None:  # The table's own indexes return only with it.
+            sql = replace(
+                sql,
+                foreign_keys=tuple(
+                    [each for each in sql.foreign_keys if not each.unique or each.table != entry.name]
+                ),
+            )
+        self._entry = replace(entry, declaration=declared, sql=sql.stored)
+        self._by_value = {each.table for each in sql.foreign_keys if each.unique}
+        self.written: Mapping[str, Mapping[str, bytes | None]] = {}
+        """The buffered writes of the transaction, which no index has."""
         self.targets = {each.table for each in unproven.references}
         """The tables that the new declaration adds references to.
 
@@ -190,9 +203,9 @@ class Validation:
     def _changes_target(self, encoded: bytes) -> bool:
         leaf = decode_leaf(encoded)
         name = table_name(leaf.table)
-        return (
-            leaf.key in self.targets if name == CATALOGUE_TABLE else leaf.op != "put" and name in self.targets
-        )
+        if name == CATALOGUE_TABLE:
+            return leaf.key in self.targets
+        return name in (self._by_value if leaf.op == "put" else self.targets)
 
     def _content(self, view: View, key: str) -> bytes:
         found = view.get(self.table, key)
@@ -204,13 +217,14 @@ class Validation:
             self._check_index(view, self.index, documents)
             return
         rules, exists = self._rules, partial(self._exists, view)
+        parents = UniqueParents(self.written, partial(_holders, view))
         for key, payload in documents:
             try:
                 self._check_absent(payload)
                 rules.check(document := rules.stored(self._members(filled(self._entry.sql, payload))))
                 check_key(rules.declaration, key, document)
                 if rules.declaration.references and (
-                    put := view.references.referring(self._entry, key, document)
+                    put := view.references.referring(self._entry, key, document, parents)
                 ):
                     put.check(exists)
             except ConstraintViolated as error:
@@ -263,6 +277,10 @@ class Validation:
             raise TooManyValues(index.name)
 
 
+def _holders(view: View, table: str, index: str, values: bytes) -> list[str]:
+    return [each.key for each in view.index_range(table, index, IndexRange(values, end_of(values))).revisions]
+
+
 def rules_in(entry: TableEntry) -> Declaration | None:
     """All rules that a table's documents obey once they have their initial values."""
     declared = with_keys(entry)
@@ -288,11 +306,12 @@ def _unproven(before: Declaration | None, wanted: Declaration) -> Declaration:
         return wanted
     conditions = {each.condition for each in before.checks}
     checks = [each for each in wanted.checks if each.condition not in conditions or _names(each) & changed]
-    known = {(each.fields, each.table) for each in before.references}
+    known = {replace(each, name="") for each in before.references}
     references = [
-        each for each in wanted.references if (each.fields, each.table) not in known or _names(each) & changed
+        each for each in wanted.references if replace(each, name="") not in known or _names(each) & changed
     ]
     needed = needed.union(changed, *map(_names, checks), *map(_names, references))
+    needed |= {folded(name) for each in references for name in each.key}  # A table may reference itself.
     fields = tuple([each for each in wanted.fields if folded(each.name) in needed])
     return replace(wanted, fields=fields, closed=False, checks=tuple(checks), references=tuple(references))
 

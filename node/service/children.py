@@ -5,35 +5,20 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from itertools import takewhile
 from typing import Any
-from urllib.parse import unquote
-
-from msgspec.json import decode
 
 from node import limits
 from node.ledger.transaction import Transaction
 from stele.format.index_keys import equal
 from stele.rules.declaration import Field, folded
 from stele.rules.index_layout import key_value, parse_field
-from stele.rules.initial_values import filled
-from stele.rules.keys import derived_key
+from stele.rules.keys import derived_key, fields_named, key_values
 from stele.rules.sql import ForeignKey
 from stele.rules.table import TableEntry
-from stele.rules.values import Unfit, stored_value
+from stele.rules.values import Unfit
 from storage.index.reading import IndexRange
 
 Row = tuple[str, bytes]
 """A document's key and canonical JSON."""
-
-
-def fields_of(entry: TableEntry, key: ForeignKey) -> list[Field]:
-    fields = {each.name: each for each in entry.declaration.fields} if entry.declaration else {}
-    return [fields[each] for each in key.columns]
-
-
-def parent_of(entry: TableEntry, key: ForeignKey, payload: bytes) -> str | None:
-    """The key of the row that a document references; None if one of the columns is null."""
-    values = [*map(decode(filled(entry.sql, payload)).get, key.columns)]
-    return None if None in values else derived_key(values)
 
 
 def candidates(
@@ -43,7 +28,7 @@ def candidates(
 
     The primary key or an index that begins with columns of `key` narrows the search. Else it is one scan.
     """
-    table, fields = entry.name, fields_of(entry, key)
+    table, fields = entry.name, fields_named(entry.declaration, key.columns)
     primary = entry.declaration.primary_key if entry.declaration else ()
     by_key = [*takewhile(key.columns.__contains__, primary)]
     index, by_index = _best_index(transaction, table, fields)
@@ -81,16 +66,6 @@ def _indexed(transaction: Transaction, table: str, index: str, wanted: IndexRang
             table, index, wanted._replace(after=after), limits.QUERY_PAGE_ROWS, limits.QUERY_PAGE_SIZE_BYTES
         )
         yield [each[:2] for each in page]
-
-
-def key_values(fields: Sequence[Field], key: str) -> dict[str, Any]:
-    """The inverse of `derived_key`: the stored values that give `fields` this key. Raises Unfit."""
-    texts = key.split(",") if len(fields) > 1 else ["" if key == "%" else key]
-    found = {}
-    for field, text in zip(fields, map(unquote, texts), strict=True):
-        value = int(text) if field.type == "INT" else text == "true" if field.type == "BOOL" else text
-        found[field.name] = stored_value(field, value)
-    return found
 
 
 def _best_index(transaction: Transaction, table: str, fields: Sequence[Field]) -> tuple[str, list[Field]]:

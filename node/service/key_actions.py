@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from itertools import pairwise
+from typing import Any
 
 from msgspec.json import decode
 
@@ -18,23 +18,26 @@ from node.access.roles import Principal, require
 from node.ledger.transaction import Transaction
 from node.problems import Problem
 from node.query.messages import Write
-from node.service.children import Row, candidates, fields_of, key_values, parent_of, rows_of
+from node.service.children import Row, candidates, rows_of
 from node.service.referencing import concealed
 from node.service.writer import Writer
 from stele.format.canonical import canonicalize
 from stele.query.postgres.key_names import properties_of
 from stele.query.postgres.schema_steps import SetConstraints, Truncate
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
-from stele.rules.declaration import identities_of
+from stele.rules.declaration import Field, identities_of
 from stele.rules.errors import ConstraintViolated
 from stele.rules.initial_values import filled
-from stele.rules.keys import document_key
-from stele.rules.references import RULE, keys_of
+from stele.rules.keys import derived_key, document_key, fields_named, key_values
+from stele.rules.references import RULE, keys_of, unique_of
 from stele.rules.sql import Action, ForeignKey
 from stele.rules.table import TableEntry
+from stele.rules.unique_parents import UniqueParents, value_key, values_of
 from stele.rules.values import Unfit
 from stele.rules.writes import check_revision
 from storage.errors import IndexUnknown
+from storage.index.reading import IndexRange
+from storage.keys import end_of
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
 
@@ -45,8 +48,11 @@ _LOOKUP_ROWS = 10
 Work = Iterator[int]
 """A computation that yields its cost in rows wherever it may be interrupted."""
 
-Gone = dict[str, dict[str, str | None]]
-"""Keys that are gone, by table. Each has the new key of its row, or None after a delete."""
+New = str | list[Any] | None
+"""A row's new primary key, or its new unique values; None after a delete."""
+
+Gone = dict[tuple[str, tuple[str, ...]], dict[str, New]]
+"""Keys that are gone, by table and `ForeignKey.unique`. Unique values have the form of a key."""
 
 
 class KeyActions:
@@ -70,14 +76,19 @@ class KeyActions:
         In PostgreSQL's dialect, a delete that a put follows is a change of a row's primary key.
         """
         gone: Gone = {}
-        for each, following in pairwise([*writes, None]):
-            if each is not None and each.document is None:
-                is_moved = is_postgres and following is not None and following.document is not None
-                gone.setdefault(each.table, {})[each.key] = following.key if following and is_moved else None
+        tables = {each.table for each in writes}
+        by_value = {*filter(self._references.unique_columns, tables)}
+        for each, following in zip(writes, [*writes[1:], None], strict=False):
+            is_moved = is_postgres and each.document is None and following and following.document is not None
+            final = following if following and is_moved else each
+            if each.document is None:
+                gone.setdefault((each.table, ()), {})[each.key] = final.key if is_moved else None
+            if each.table in by_value and (old := self._transaction.get(each.table, each.key)):
+                self._lose(each.table, old.payload, final.document, gone)
         self._check_holds(gone)
-        deferrable = self._deferrable({each.table for each in writes} if is_postgres else ())
-        immediate = {(table, key.name) for table, key in deferrable if not self._is_deferred(key)}
-        if not immediate and not any(map(self._references.acting, gone)):
+        checked = self._checked_here(tables if is_postgres else ())
+        immediate = {(table, key.name) for table, key in checked if not self._is_deferred(key)}
+        if not immediate and not any(self._references.acting(table) for table, _ in gone):
             return writes
         for each in writes:
             self._note(each)
@@ -110,7 +121,7 @@ class KeyActions:
             return
         await self._check_deletes(names)
         writes = [Write(*each) for each in self._transaction.last_writes()]
-        keys = self._deferrable({each.table for each in writes})
+        keys = self._checked_here({each.table for each in writes})
         if wanted := {(table, key.name) for table, key in keys if not names or key.name in names}:
             await self._paced(self._check_parents(writes, wanted))
 
@@ -121,15 +132,17 @@ class KeyActions:
 
     async def _check_deletes(self, names: Collection[str]) -> bool:
         """Check deferrable keys for the last step's deletes. Returns whether it deletes in a parent table."""
-        transaction, gone = self._transaction, defaultdict[str, set[str]](set)
+        transaction = self._transaction
+        gone = defaultdict(set, transaction.lost_values)
         for table, deleted, payload in transaction.last_writes():
             if payload is None:
-                gone[table].add(deleted)
-        for table, parents in gone.items():
-            for entry, key in self._acting(table):
-                if key.deferrable and (not names or key.name in names):
-                    await self._paced(self._restrict(entry, key, parents))
-        return any(map(self._references.acting, gone))
+                gone[table, ()].add(deleted)
+        for (table, unique), parents in gone.items():
+            for entry, key in self._acting(table, unique):
+                # A put can remove a unique value without a statement, and so without the key's action.
+                if (key.deferrable or unique) and (not names or key.name in names):
+                    await self._paced(self._restrict(entry, key, parents, unless_replaced=True))
+        return any(self._references.acting(table) for table, _ in gone)
 
     async def _paced(self, work: Work) -> None:
         clock = asyncio.get_running_loop().time
@@ -155,19 +168,24 @@ class KeyActions:
         info = self._transaction.view.table(table)
         return info.entry if info is not None and info.state == "active" else None
 
-    def _acting(self, table: str) -> list[tuple[TableEntry, ForeignKey]]:
+    def _acting(self, table: str, unique: tuple[str, ...]) -> list[tuple[TableEntry, ForeignKey]]:
         """The keys to a table that the snapshot has. `apply` refuses the commit if there is a later key."""
-        found = [(self._entry(entry.name), key) for entry, key in self._references.acting(table)]
+        found = [
+            (self._entry(entry.name), key)
+            for entry, key in self._references.acting(table)
+            if key.unique == unique
+        ]
         return [(entry, key) for entry, key in found if entry is not None and key in keys_of(entry)]
 
-    def _deferrable(self, tables: Iterable[str]) -> list[tuple[str, ForeignKey]]:
+    def _checked_here(self, tables: Iterable[str]) -> list[tuple[str, ForeignKey]]:
+        """The keys that the query engine leaves to the leader."""
         entries = filter(None, map(self._entry, tables))
         keys = [
             (entry.name, properties_of(entry.declaration, each))
             for entry in entries
             for each in keys_of(entry)
         ]
-        return [(table, key) for table, key in keys if key.deferrable]
+        return [(table, key) for table, key in keys if key.deferrable or key.unique]
 
     def _is_deferred(self, key: ForeignKey) -> bool:
         deferrals = self._transaction.deferrals
@@ -179,11 +197,11 @@ class KeyActions:
         """Run the actions for keys that are gone, breadth first. It ends, because each wave writes rows."""
         unchecked: defaultdict[tuple[TableEntry, ForeignKey], set[str]] = defaultdict(set)
         while wave:
-            tasks: list[tuple[Action, TableEntry, ForeignKey, dict[str, str | None]]] = []
-            for table, gone in wave.items():
-                deleted: dict[str, str | None] = {old: new for old, new in gone.items() if new is None}
-                moved: dict[str, str | None] = {old: new for old, new in gone.items() if new is not None}
-                for entry, key in self._acting(table):
+            tasks: list[tuple[Action, TableEntry, ForeignKey, dict[str, New]]] = []
+            for place, gone in wave.items():
+                deleted: dict[str, New] = {old: new for old, new in gone.items() if new is None}
+                moved: dict[str, New] = {old: new for old, new in gone.items() if new is not None}
+                for entry, key in self._acting(*place):
                     tasks += [(key.on_delete, entry, key, deleted), (key.on_update, entry, key, moved)]
             wave = {}
             for action, entry, key, gone in sorted(tasks, key=lambda each: each[0] != "restrict"):
@@ -199,11 +217,19 @@ class KeyActions:
             self._check_holds(wave)
         for (entry, key), parents in unchecked.items():
             if not self._is_deferred(key):
-                yield from self._restrict(entry, key, parents.difference(self._puts[key.table]))
+                parents.difference_update(() if key.unique else self._puts[key.table])
+                yield from self._restrict(entry, key, parents, unless_replaced=True)
 
-    def _restrict(self, entry: TableEntry, key: ForeignKey, parents: Collection[str]) -> Work:
+    def _restrict(
+        self, entry: TableEntry, key: ForeignKey, parents: Collection[str], *, unless_replaced: bool = False
+    ) -> Work:
+        """Fail if `parents` have children. With `unless_replaced`, another row may have taken a value."""
+        find, table = self._unique_parents().find, self._entry(key.table)
         for cost, children in self._children(entry, key, parents):
-            if children:
+            needed = {parent for _, parent in children}
+            if unless_replaced and key.unique and table:
+                needed = {each for each in needed if not find(table, key, each)}
+            if needed:
                 fact = f'update or delete on table "{self._shown(key.table)}" violates'
                 if not self._may_read(entry.name):
                     raise Problem("constraint-violation", f"{fact} a foreign key constraint", rule=RULE)
@@ -223,7 +249,7 @@ class KeyActions:
             self._transaction.hidden_tables.add(table)
 
         def matching(rows: Sequence[Row]) -> tuple[int, list[tuple[Row, str]]]:
-            found = [(row, parent_of(entry, key, row[1])) for row in rows]
+            found = [(row, value_key(entry, key.columns, row[1])) for row in rows]
             return len(rows) + _LOOKUP_ROWS, [(row, each) for row, each in found if each and each in parents]
 
         yield matching([*self._puts[table].items()])
@@ -231,7 +257,7 @@ class KeyActions:
             yield matching([row for row in page if (table, row[0]) not in self._written])
 
     def _change(
-        self, entry: TableEntry, key: ForeignKey, action: Action, row: Row, parent: str | None, wave: Gone
+        self, entry: TableEntry, key: ForeignKey, action: Action, row: Row, parent: New, wave: Gone
     ) -> None:
         """Run an action on one child. `parent` is the new key of its parent. Add a lost key to `wave`."""
         if action == "set default":
@@ -242,17 +268,26 @@ class KeyActions:
             if action == "set null" or parent is not None:
                 members = decode(row[1]) | dict.fromkeys(key.columns)
                 if action == "cascade" and parent is not None:
-                    members |= key_values(fields_of(entry, key), parent)
+                    members |= _referencing(fields_named(entry.declaration, key.columns), parent)
                 new, payload = document_key(entry.declaration, members) or old, canonicalize(members)
+            self._lose(entry.name, row[1], payload, wave)
             if new != old:
                 self._write(entry, old, None)
-                wave.setdefault(entry.name, {})[old] = new
+                wave.setdefault((entry.name, ()), {})[old] = new
             if new is not None:
                 if new != old and self._exists(entry.name, new):
                     raise self._refusal(entry, "unique-violation", "two rows would have one primary key")
                 self._write(entry, new, payload)
         except Unfit as error:
             raise self._refusal(entry, "constraint-violation", f"the new key {error}", "type") from error
+
+    def _lose(self, table: str, before: bytes, after: bytes | None, gone: Gone) -> None:
+        """Add the referenced unique values that a write removes to `gone`."""
+        for columns, old in self._references.lost(table, before, after).items():
+            entry = self._entry(table)
+            gone.setdefault((table, columns), {})[old] = (
+                values_of(entry, columns, after) if entry and after else None
+            )
 
     def _write(self, entry: TableEntry, key: str, payload: bytes | None) -> None:
         table, op = entry.name, "delete" if payload is None else "put"
@@ -290,13 +325,21 @@ class KeyActions:
     def _check_holds(self, gone: Gone) -> None:
         """Refuse a change of primary key that moves a row out of a hold."""
         transaction, store = self._transaction, self._store
-        for table, keys in gone.items():
-            if transaction.replayed_seq is not None or not any(keys.values()) or transaction.is_new(table):
+        for (table, unique), keys in gone.items():
+            if (
+                unique
+                or transaction.replayed_seq is not None
+                or not any(keys.values())
+                or transaction.is_new(table)
+            ):
                 continue
             ledger = transaction.view.ledger
             transaction.remember_key(CATALOGUE_TABLE, table)  # A hold that is placed later fails the commit.
             for hold in store.table_rules(ledger, store.table_rules(ledger, table).table_id).holds:
-                if any(new and hold.covers(old) and not hold.covers(new) for old, new in keys.items()):
+                if any(
+                    type(new) is str and hold.covers(old) and not hold.covers(new)
+                    for old, new in keys.items()
+                ):
                     fact = "is under a hold, so its primary key cannot change"
                     if not self._may_read(table):
                         raise Problem("held", f"a referencing row {fact}")
@@ -336,15 +379,18 @@ class KeyActions:
         The commit checks a parent that the principal may not read.
         """
         entries = {table: self._entry(table) for table, _ in keys}
+        parents = self._unique_parents()
         for each in writes:
             if each.document is None or (entry := entries.get(each.table)) is None:
                 continue
-            put = self._references.referring(entry, each.key, decode(filled(entry.sql, each.document)))
+            put = self._references.referring(
+                entry, each.key, decode(filled(entry.sql, each.document)), parents
+            )
             for table, target, key in put.targets if put else ():
                 if (
                     (each.table, key.name) in keys
                     and self._may_read(table)
-                    and not self._exists(table, target)
+                    and not (target if unique_of(key) else self._exists(table, target))
                 ):
                     child = self._shown(each.table)
                     detail = (
@@ -352,6 +398,20 @@ class KeyActions:
                     )
                     raise Problem("constraint-violation", detail, rule=RULE, table=child, constraint=key.name)
             yield _LOOKUP_ROWS
+
+    def _unique_parents(self) -> UniqueParents:
+        transaction, written = self._transaction, defaultdict[str, dict[str, bytes | None]](dict)
+        for each in self._written.values():
+            written[each.table][each.key] = each.document
+
+        def holders(table: str, index: str, values: bytes) -> list[str]:
+            # `apply` checks that a parent still exists, so its other changes need not be conflicts.
+            page = transaction.index_range(
+                table, index, IndexRange(values, end_of(values)), 2, only_absence=True
+            )
+            return [each.key for each in page.documents]
+
+        return UniqueParents(written, holders, transaction.stored)
 
     # The statement's writes.
 
@@ -386,3 +446,11 @@ class KeyActions:
     def _shown(self, table: str) -> str:
         entry = self._entry(table)
         return table if entry is None else entry.label
+
+
+def _referencing(fields: Sequence[Field], parent: str | list[Any]) -> dict[str, Any]:
+    """The members with which a child references a key, or unique values other than null. Raises Unfit."""
+    if isinstance(parent, str):
+        return key_values(fields, parent)
+    known = [(field, value) for field, value in zip(fields, parent, strict=True) if value is not None]
+    return {field.name: key_values([field], derived_key([value]))[field.name] for field, value in known}

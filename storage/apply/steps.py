@@ -71,8 +71,10 @@ def _outdated(state: LedgerState, transition: Transition, command: Steps) -> Ref
             return Refused("condition-failed", f"table {name!r} has changed meanwhile: try again")
     catalogue = state.tables[CATALOGUE_TABLE]
     if command.read_seq is not None and catalogue.last_seq > command.read_seq:
-        for name in dict.fromkeys(each.table for each in command.all_operations if each.op == "delete"):
-            for entry, _ in state.references.acting(name):
+        for name, op in dict.fromkeys((each.table, each.op) for each in command.all_operations):
+            for entry in [
+                entry for entry, key in state.references.acting(name) if op == "delete" or key.unique
+            ]:
                 current = transition.current(catalogue, catalogue.current_prefix + entry.name.encode())
                 if current is not None and current.seq > command.read_seq:
                     detail = f"a table that references table {name!r} was altered meanwhile: try again"

@@ -15,7 +15,7 @@ import msgspec
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import table_name
 from stele.format.signed_write import encode_signed
-from stele.rules.references import erased_key_taken
+from stele.rules.references import erased_key_taken, keys_of, unique_of
 from storage import keys, limits, rows
 from storage.apply.appending import append_block
 from storage.apply.changes import TooManyChanges
@@ -209,7 +209,7 @@ def refusal(
             table = state.tables.get(checked)
             if table is None or not table.is_writable:
                 return _write_refusal(state, checked)
-            if table.kept_indexes and (refused := _restoring_refusal(state, table)):
+            if (table.kept_indexes or table.entry.sql) and (refused := _restoring_refusal(state, table)):
                 return refused
             has_rules = has_rules or table.restricts_writes
             is_declared = is_declared or _is_restricted(state, table)
@@ -307,10 +307,11 @@ def _system_refusal(state: LedgerState, transition: Transition, operation: Opera
 
 
 def _restoring_refusal(state: LedgerState, table: TableState) -> Refused | None:
-    for index in table.kept_indexes:
+    parents = [state.tables[each.table] for each in keys_of(table.entry) if unique_of(each)]
+    for owner, index in [(each, index) for each in (table, *parents) for index in each.kept_indexes]:
         if index.is_restoring and not (state.run and index.number in state.run.validated_indexes):
             detail = (
-                f"unique index {index.definition.name!r} of table {table.name!r} is being rebuilt: "
+                f"unique index {index.definition.name!r} of table {owner.name!r} is being rebuilt: "
                 "repeat this when `stele index list` shows it as ready"
             )
             return Refused("overloaded", detail)

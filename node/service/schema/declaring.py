@@ -75,7 +75,7 @@ class Declaring:
         """Check the snapshot and the buffered writes against the rules that `tested` adds, or an index."""
         pending, base = transaction.pending, transaction.snapshot
         validation = Validation(transaction.view, rules_in(before), tested, index=index, added=added)
-        written = transaction.copy_writes([tested.name, *validation.targets])
+        validation.written = written = transaction.copy_writes([tested.name, *validation.targets])
         view = WrittenView(base, pending, written, base.seq)
         request = request or Checks()
         names = tested.name, *sorted(validation.targets)

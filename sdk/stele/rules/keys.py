@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
+from urllib.parse import unquote
 
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.rules.declaration import Declaration, Field, quoted
@@ -30,6 +31,16 @@ def derived_key(values: Sequence[str | int]) -> str:
     return _in_single.sub(_escaped, text) if _in_single.search(text) else _RESERVED.get(text, text)
 
 
+def key_values(fields: Sequence[Field], key: str) -> dict[str, Any]:
+    """The inverse of `derived_key`: the stored values that give `fields` this key. Raises Unfit."""
+    texts = key.split(",") if len(fields) > 1 else ["" if key == "%" else key]
+    found = {}
+    for field, text in zip(fields, map(unquote, texts), strict=True):
+        value = int(text) if field.type == "INT" else text == "true" if field.type == "BOOL" else text
+        found[field.name] = stored_value(field, value)
+    return found
+
+
 def value_text(value: str | int) -> str:
     """A stored value as text, without escapes."""
     return value if type(value) is str else str(value).lower()
@@ -41,9 +52,12 @@ def _escaped(match: re.Match[str]) -> str:
 
 def key_fields(declaration: Declaration | None) -> list[Field]:
     """The fields of the primary key, in its order. Empty without one."""
-    if declaration is None:
-        return []
-    return [each for name in declaration.primary_key for each in declaration.fields if each.name == name]
+    return fields_named(declaration, declaration.primary_key if declaration else ())
+
+
+def fields_named(declaration: Declaration | None, names: Sequence[str]) -> list[Field]:
+    fields = declaration.fields if declaration else ()
+    return [each for name in names for each in fields if each.name == name]
 
 
 def document_key(declaration: Declaration | None, document: Mapping[str, Any]) -> str | None:

@@ -24,10 +24,11 @@ from stele.rules.declaration import (
 )
 from stele.rules.documents import rules_of
 from stele.rules.errors import ConstraintViolated, DeclarationInvalid, RuleBroken
-from stele.rules.keys import derived_key, key_fields, value_text
+from stele.rules.keys import derived_key, fields_named, key_fields, value_text
 from stele.rules.labels import check_labels
 from stele.rules.sql import ForeignKey, Sql
 from stele.rules.table import TableEntry
+from stele.rules.unique_parents import UniqueParents, unique_index, value_key
 
 RULE = "references"
 
@@ -92,8 +93,13 @@ def keys_of(table: Defined | None) -> tuple[AnyKey, ...]:
     return table.declaration.references + (() if table.sql is None else table.sql.foreign_keys)
 
 
+def unique_of(key: AnyKey) -> tuple[str, ...]:
+    """The columns that a key references, unless they are the primary key."""
+    return key.unique if isinstance(key, ForeignKey) else ()
+
+
 def _as_reference(key: AnyKey) -> Reference:
-    return key if isinstance(key, Reference) else Reference(key.name, key.fields, key.table)
+    return key if isinstance(key, Reference) else Reference(key.name, key.fields, key.table, key.unique)
 
 
 def with_keys(table: Defined) -> Declaration | None:
@@ -116,9 +122,10 @@ def split_keys(declaration: Declaration | None, sql: Sql) -> tuple[Declaration |
 
 def new_targets(before: Defined | None, after: Defined) -> set[str]:
     """The tables in which a delete may break a foreign key that only `after` has."""
-    known = {(each.fields, each.table) for each in keys_of(before)}
+    known = {(each.fields, each.table, unique_of(each)) for each in keys_of(before)}
+    new = [each for each in keys_of(after) if (each.fields, each.table, unique_of(each)) not in known]
     undeletable = {each.table for each in keys_of(before) if isinstance(each, Reference)}
-    return {each.table for each in keys_of(after) if (each.fields, each.table) not in known} - undeletable
+    return {each.table for each in new if unique_of(each) or each.table not in undeletable}
 
 
 class References:
@@ -177,14 +184,32 @@ class References:
             if others := [one for one in self.referrers.pop(each.table, ()) if one[0] is not entry]:
                 self.referrers[each.table] = others
 
-    def referring(self, entry: TableEntry, key: str, document: Mapping[str, Any] | None) -> Referring | None:
-        """The foreign key targets of a valid document in its stored form, or None if it has none."""
+    def referring(
+        self,
+        entry: TableEntry,
+        key: str,
+        document: Mapping[str, Any] | None,
+        parents: UniqueParents | None = None,
+    ) -> Referring | None:
+        """The foreign key targets of a valid document in its stored form, or None if it has none.
+
+        Without `parents`, the keys to unique columns are left out.
+        """
         if document is None or entry.declaration is None:
             return None
         targets: list[Target] = []
         for each in keys_of(entry):
             target = entry if each.table == entry.name else self._entries.get(each.table)
             if target is None:
+                continue
+            if isinstance(each, ForeignKey) and each.unique:
+                values: list[Any] = [*map(document.get, each.columns)]
+                if (
+                    parents
+                    and None not in values
+                    and not parents.is_kept(entry, key, each, derived_key(values))
+                ):
+                    targets.append((each.table, parents.find(target, each, derived_key(values)), each))
                 continue
             key_of = derived_key if target.declaration and target.declaration.primary_key else _plain_key
             if len(each.fields) == 1:
@@ -203,6 +228,18 @@ class References:
         return [
             (entry, each) for entry, each in self.referrers.get(table, ()) if isinstance(each, ForeignKey)
         ]
+
+    def lost(self, table: str, before: bytes | None, after: bytes | None) -> dict[tuple[str, ...], str]:
+        """The `value_key` that a write takes from a row, for each list of unique columns that keys name."""
+        found = {}
+        for columns in self.unique_columns(table):
+            old, new = [value_key(self._entries[table], columns, each) for each in (before, after)]
+            if old not in (None, new):
+                found[columns] = old
+        return found
+
+    def unique_columns(self, table: str) -> list[tuple[str, ...]]:
+        return [*dict.fromkeys(key.unique for _, key in self.acting(table) if key.unique)]
 
     def check_delete(self, table: str, key: str, *, is_searched: bool) -> None:
         """Raise ConstraintViolated if a foreign key forbids deletes in `table`.
@@ -223,12 +260,24 @@ class References:
         before = self._entries.get(after.name)
         check_labels(before, after, self._all.values())
         for entry, reference in self.referrers.get(after.name, ()):
-            if before is None or entry.name == after.name:
+            unique = unique_of(reference)
+            is_own = entry.name == after.name
+            if before is None or (
+                is_own and (after.state == "dropped" or not unique or reference not in keys_of(after))
+            ):
                 continue
             old, new = key_fields(before.declaration), key_fields(after.declaration)
             is_same = old == new if isinstance(reference, Reference) else _types(old) == _types(new)
+            if unique:
+                old, new = fields_named(before.declaration, unique), fields_named(after.declaration, unique)
+                had, has = unique_index(before.indexes, unique), unique_index(after.indexes, unique)
+                is_same = _types(old) == _types(new) and bool(has or not had)
             if after.state == "dropped" or not is_same:
-                what = "be dropped" if after.state == "dropped" else "change its primary key"
+                what = (
+                    "be dropped"
+                    if after.state == "dropped"
+                    else f"change its {'unique' if unique else 'primary'} key"
+                )
                 fact = f"table {after.name!r} cannot {what}, because table {entry.name!r} references it"
                 advice = (
                     f"run ALTER TABLE {quoted(entry.name)} DROP CONSTRAINT {quoted(reference.name)} first"
@@ -239,13 +288,11 @@ class References:
         declaration = with_keys(after) or Declaration()
         if after.sql is not None and after.sql.foreign_keys:
             _check_columns(declaration, after.sql.foreign_keys)
-        for each in declaration.references:
-            target = after if each.table == after.name else self._entries.get(each.table)
-            if target is not None or self._is_whole:
-                _check_target(declaration, each, target)
         for key in keys_of(after):
             target = after if key.table == after.name else self._entries.get(key.table)
-            if isinstance(key, ForeignKey) and target is not None and not key_fields(target.declaration):
+            if target is not None or self._is_whole:
+                _check_target(declaration, _as_reference(key), target, unique_of(key))
+            if isinstance(key, ForeignKey) and target and not (key.unique or key_fields(target.declaration)):
                 raise DeclarationInvalid(f"reference {quoted(key.name)} needs a primary key: drop it first")
 
 
@@ -261,14 +308,16 @@ def _check_columns(declaration: Declaration, keys: Sequence[ForeignKey]) -> None
     rules_of(declaration)
 
 
-def _check_target(declaration: Declaration, reference: Reference, target: TableEntry | None) -> None:
+def _check_target(
+    declaration: Declaration, reference: Reference, target: TableEntry | None, unique: Sequence[str]
+) -> None:
     what = f"reference {quoted(reference.name)}"
     if target is None or target.system or target.name.startswith("$"):
         raise DeclarationInvalid(
             f"{what} needs table {reference.table!r}: create or restore that table first"
         )
     own = [fields_on(declaration.fields, path)[-1] for path in reference.fields]
-    key = key_fields(target.declaration)
+    key = fields_named(target.declaration, unique) if unique else key_fields(target.declaration)
     if not key:
         if reference.key or [each.type for each in own] not in (["STRING"], ["INT"]):
             raise DeclarationInvalid(
@@ -279,8 +328,9 @@ def _check_target(declaration: Declaration, reference: Reference, target: TableE
         [],
         [folded(each.name) for each in key],
     ):
+        kind = "unique" if unique else "primary"
         shown = ", ".join(f"{quoted(each.name)} {type_text(each)}" for each in key)
-        raise DeclarationInvalid(f"{what} must match the primary key of table {target.name!r}: ({shown})")
+        raise DeclarationInvalid(f"{what} must match the {kind} key of table {target.name!r}: ({shown})")
 
 
 def _types(fields: Sequence[Field]) -> list[tuple[str, int]]:

@@ -59,7 +59,7 @@ class SqlIndex(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
 
 
 class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """Columns that must hold the primary key of a row in `table`, unless one is null.
+    """Columns that must hold the primary key or the `unique` columns of a row in `table`, unless one is null.
 
     Unlike a `Reference` of a declaration, it allows deletes in that table.
     """
@@ -72,6 +72,7 @@ class ForeignKey(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
     deferrable: bool = False
     deferred: bool = False
     """Whether a transaction begins with the key's checks deferred to its commit."""
+    unique: tuple[str, ...] = ()
 
     @property
     def fields(self) -> tuple[tuple[str, ...], ...]:

@@ -1,6 +1,7 @@
 """fsck: each row has the parents that its foreign keys name.
 
 Replicas trust the leader's search for the children of a deleted row, so no other pass finds an orphan.
+Keys to unique columns are left out, because an erasure of the parent leaves orphans there.
 """
 
 from __future__ import annotations

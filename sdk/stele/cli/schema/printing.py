@@ -20,7 +20,7 @@ from stele.rules.conditions import condition_text
 from stele.rules.declaration import Declaration, Field, Reference, field_text, identities_of
 from stele.rules.field_notes import Identity
 from stele.rules.initial_values import with_not_nulls
-from stele.rules.references import AnyKey, keys_of
+from stele.rules.references import AnyKey, keys_of, unique_of
 from stele.rules.sql import NO_SQL, Sql
 
 _Text = tuple[bool, str]
@@ -57,9 +57,9 @@ def omissions(ledger: BlockingLedger, sender: Whoami, tables: Sequence[TableInfo
 
 
 def script_of(tables: Sequence[TableInfo]) -> Iterator[str]:
-    """Yield the statements that create the enums and tables, then their references, then their indexes.
+    """Yield the statements that create the enums and tables, then their indexes, then their references.
 
-    References follow all tables, because they may form cycles.
+    References follow all tables, because they may form cycles, and may need unique indexes.
     """
     enums = {each.oid: each for each in enums_in([table.sql or NO_SQL for table in tables])}
     tables = [each for each in tables if not (each.sql or NO_SQL).enums]
@@ -68,7 +68,7 @@ def script_of(tables: Sequence[TableInfo]) -> Iterator[str]:
     for enum in sorted(enums.values(), key=lambda each: each.name):
         labels = ", ".join(formatted("%L", [each]) for each in enum.labels)
         yield f"CREATE TYPE {quote_ident(enum.name)} AS ENUM ({labels});\n"
-    for part in (_creation, _references, _indexes):
+    for part in (_creation, _indexes, _references):
         for table in tables:
             for is_postgres, text in part(
                 table, with_not_nulls(table.declaration or Declaration(), table.sql)
@@ -159,10 +159,8 @@ def _reference(declared: Declaration, reference: AnyKey) -> _Text:
     if isinstance(reference, Reference) and not options:
         return False, reference_text(declared, reference)
     key = f"FOREIGN KEY ({_listed(path[0] for path in reference.fields)})"
-    return (
-        True,
-        f"CONSTRAINT {quote_ident(reference.name)} {key} REFERENCES {quote_ident(reference.table)}{options}",
-    )
+    target = quote_ident(reference.table) + f" ({_listed(unique_of(reference))})" * bool(unique_of(reference))
+    return True, f"CONSTRAINT {quote_ident(reference.name)} {key} REFERENCES {target}{options}"
 
 
 def _indexes(table: TableInfo, declared: Declaration) -> Iterator[_Text]:

@@ -33,6 +33,7 @@ from stele.rules.index_layout import parse_field
 from stele.rules.initial_values import with_not_nulls
 from stele.rules.references import keys_of
 from stele.rules.sql import NO_SQL, Computed, Sql
+from stele.rules.unique_parents import unique_index
 from stele.wire.ledgers import TableInfo
 
 SCHEMAS = {"pg_catalog": 11, "public": 2200, "information_schema": 13212}
@@ -115,6 +116,7 @@ class Rows:
             self._add_table(table)
         for table in self._tables.values():
             self._add_indexes(table)
+        for table in self._tables.values():
             self._add_constraints(table)
 
     def _add(self, relation: str, /, **row: Any) -> None:
@@ -387,13 +389,19 @@ class Rows:
         for reference in keys_of(table.info):
             target, names = self._tables.get(reference.table), [each[0] for each in reference.fields]
             # A foreign key needs whole columns, and a target with as many that the principal may read.
-            if target is None or len(target.key) != len(names) or any(each[1:] for each in reference.fields):
-                continue
-            text = f"({_listed(names)}) REFERENCES {self._shown(target)}({_listed(target.key)})"
             key = properties_of(declaration, reference)
+            if (
+                target is None
+                or len(named := key.unique or target.key) != len(names)
+                or any(each[1:] for each in reference.fields)
+            ):
+                continue
+            text = f"({_listed(names)}) REFERENCES {self._shown(target)}({_listed(named)})"
+            found = unique_index(target.info.indexes, key.unique)
+            oid = target.key_oid if found is None else self.relations["public", found.name]
             self._add_constraint(
-                table, key.name, "f", text + options_text(key), names, conindid=target.key_oid,
-                confrelid=target.oid, confkey=target.numbers(target.key), confmatchtype="s",
+                table, key.name, "f", text + options_text(key), names, conindid=oid,
+                confrelid=target.oid, confkey=target.numbers(named), confmatchtype="s",
                 confupdtype=code_of(key.on_update), confdeltype=code_of(key.on_delete),
                 condeferrable=key.deferrable, condeferred=key.deferred,
             )  # fmt: skip

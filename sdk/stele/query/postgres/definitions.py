@@ -543,7 +543,8 @@ class DefinitionParser(IdentityParser):
         self.take("CONCURRENTLY")
         is_optional = self.take_all("IF", "EXISTS")
         drafts: dict[str, TableDraft] = {}
-        for name in dict.fromkeys(self.listed(self.table_name)):
+        names, cascades = self.listed(self.table_name), self._cascades()
+        for name in dict.fromkeys(names):
             named = relations_named(self._tables, name.text)
             found = [each for each in named if each.kind == "index"]
             if len(found) > 1:
@@ -561,8 +562,9 @@ class DefinitionParser(IdentityParser):
             if not found and not is_optional:
                 raise self.error("42704", f'index "{name.text}" does not exist', name.at)
             for each in found:
-                drafts.setdefault(each.table.name, TableDraft(each.table, self._tables)).drop_index(each.name)
-        self.take("RESTRICT", "CASCADE")
+                drafts.setdefault(each.table.name, TableDraft(each.table, self._tables)).drop_index(
+                    each.name, cascades=cascades
+                )
         return [step for each in drafts.values() for step in each.alteration()]
 
 

@@ -16,7 +16,7 @@ from stele.rules.declaration import Declaration, Reference
 from stele.rules.keys import key_fields
 from stele.rules.labels import with_targets
 from stele.rules.redeclaration import pruned
-from stele.rules.references import keys_of
+from stele.rules.references import keys_of, unique_of
 from stele.rules.sql import Sql
 from stele.rules.table import TableEntry
 
@@ -27,7 +27,8 @@ def stored_rename(tables: Tables, table: Table, labels: Sql) -> list[Step] | Non
     # A source writes by stored names, and a provable index cannot be created in a transaction.
     if not table.is_blank or table.is_beside_source or any(each.provable for each in table.indexes):
         return None
-    if table.sql.computed:
+    keys = [key for each in tables.values() for key in keys_of(each) if key.table == table.name]
+    if table.sql.computed or any(map(unique_of, keys)):
         return None
     if entry.write_once_seq is not None and entry.label != table.label:
         return None  # The rules then refuse the label.

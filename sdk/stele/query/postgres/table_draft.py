@@ -45,10 +45,11 @@ from stele.rules.initial_values import split_not_nulls, with_not_nulls
 from stele.rules.keys import key_fields
 from stele.rules.labels import columns_by_label, free_name
 from stele.rules.redeclaration import dropped_columns, pruned
-from stele.rules.references import AnyKey, References, keys_of, references_of
+from stele.rules.references import AnyKey, References, keys_of, references_of, unique_of
 from stele.rules.sql import NO_SQL, Computed, ForeignKey, constraint_names
 from stele.rules.sql_fields import with_sql_types
 from stele.rules.table import TableEntry
+from stele.rules.unique_parents import unique_index
 
 
 class TableDraft:
@@ -207,7 +208,7 @@ class TableDraft:
             paths = [*index.fields, *filter(None, [index.sum])]
             used = *indexed_columns(self.table.sql, paths), *self.table.sql.index(index.name).included
             if folded(field.name) in map(folded, used):
-                self.drop_index(index.name)
+                self.drop_index(index.name, cascades=cascades)
 
     def _former_columns(self) -> list[str]:
         return [each.name for each in (self.table.declaration or Declaration()).fields]
@@ -271,7 +272,12 @@ class TableDraft:
         self._relations.add(label)
         return stored
 
-    def drop_index(self, name: str) -> None:
+    def drop_index(self, name: str, *, cascades: bool) -> None:
+        def is_dependent(key: AnyKey) -> bool:
+            index = unique_index(self.table.indexes, unique_of(key))
+            return index is not None and index.name == name
+
+        self._drop_dependent(f"index {self.sql.index_label(name)}", is_dependent, cascades=cascades)
         self._dropped.append(name)
         self._relations.discard(self.sql.index_label(name))
         self.sql = self.sql.without_index(name)
@@ -289,6 +295,12 @@ class TableDraft:
         parent = self.entry if target.text == self.label else table_named(self._tables, target).entry
         wanted = key_fields(with_sql_types(parent.declaration or Declaration(), parent.sql))
         names = [(parent.sql or NO_SQL).column_label(each.name) for each in wanted]
+        if key and {each.text for each in key} != {*names}:
+            other = self if target.text == self.label else TableDraft(self._tables[parent.name], self._tables)
+            wanted, names = [*map(other.column, key)], [each.text for each in key]
+            properties["unique"] = other._listed(key)
+            if other is not self:
+                other._check_unique(properties["unique"])
         if len(own) != len(wanted) or [each.text for each in key] not in ([], names):
             message = (
                 f'a foreign key must reference the whole primary key of table "{target.text}", in its order'
@@ -303,21 +315,46 @@ class TableDraft:
         made = ForeignKey(self._constraint_name(name, own, "fkey"), own, parent.name, **properties)
         self.sql = replace(self.sql, foreign_keys=(*self.sql.foreign_keys, made))
 
+    def _check_unique(self, columns: Sequence[str]) -> None:
+        # The rows of an existing table are validated before a new index is built.
+        indexes = [each for each in self.table.indexes if each.name not in self._dropped]
+        if not unique_index(indexes if self.table.declaration else self._created, columns):
+            message = f'there is no unique constraint matching given keys for referenced table "{self.label}"'
+            raise Invalid("42830", f"{message}: add it in an earlier statement")
+
     def drop_keys(self, is_dropped: Callable[[AnyKey], bool]) -> None:
         self.change(references=tuple(filterfalse(is_dropped, self.declared.references)))
         self.sql = replace(self.sql, foreign_keys=tuple(filterfalse(is_dropped, self.sql.foreign_keys)))
 
-    def drop_referring(self, others: Iterable[Table], what: str, *, cascades: bool) -> list[Step]:
+    def _drop_dependent(self, what: str, depends: Callable[[AnyKey], bool], *, cascades: bool) -> None:
+        """Drop the keys of all tables that depend on `what`, which is this table's primary key or index."""
+        keys = keys_of(self.entry)
+        self.drop_keys(lambda key: key.table == self.table.name and depends(key))
+        if keys_of(self.entry) != keys and not cascades:
+            raise Invalid("2BP01", f"cannot drop {what}, which a key needs: add CASCADE")
+        others = [each for each in self._tables.values() if each.name != self.table.name]
+        self._first += self.drop_referring(others, what, depends, cascades=cascades)
+        # Indexes are dropped before the table's other changes.
+        self._first += self.drop_referring(
+            [self.table],
+            what,
+            lambda key: bool(unique_of(key)) and key not in keys_of(self.entry),
+            cascades=True,
+        )
+
+    def drop_referring(
+        self, others: Iterable[Table], what: str, depends: Callable[[AnyKey], bool] = bool, *, cascades: bool
+    ) -> list[Step]:
         """The steps that drop the keys of `others` to this table, which needs CASCADE, before `what` goes."""
         steps = []
         for other in others:
-            if all(each.table != self.table.name for each in keys_of(other)):
+            if not any(each.table == self.table.name and depends(each) for each in keys_of(other)):
                 continue
             if not cascades:
                 message = f"cannot drop {what} because table {other.label} references it: add CASCADE"
                 raise Invalid("2BP01", message)
             child = TableDraft(other, self._tables)
-            child.drop_keys(lambda key: key.table == self.table.name)
+            child.drop_keys(lambda key: key.table == self.table.name and depends(key))
             steps += child.alteration()
             self._tables = {**self._tables, other.name: replace(other, entry=child.entry)}
         return steps
@@ -385,16 +422,12 @@ class TableDraft:
         self.drop_keys(lambda key: key.name == name.text)
         key, label_of = key_name(self.table.name, before), self.table.sql.index_label
         if before.primary_key and name.text == label_of(key):
-            if any(each.table == self.table.name for each in keys) and not cascades:
-                raise Invalid("2BP01", f"cannot drop constraint {name.text}, which a key needs: add CASCADE")
-            self.drop_keys(lambda key: key.table == self.table.name)
-            others = [each for each in self._tables.values() if each.name != self.table.name]
-            self._first += self.drop_referring(others, f"constraint {name.text}", cascades=cascades)
+            self._drop_dependent(f"constraint {name.text}", lambda key: not unique_of(key), cascades=cascades)
             self.change(primary_key=())
             self.sql = self.sql.without_index(key)
             self._relations.discard(name.text)
         if found := [each for each in self.table.indexes if each.unique and label_of(each.name) == name.text]:
-            self.drop_index(found[0].name)
+            self.drop_index(found[0].name, cascades=cascades)
         elif self.declared == before and keys_of(self.entry) == keys and not is_optional:
             raise self._no_constraint(name)
         self.declared, self.sql = pruned(self.declared), self.sql.pruned(self.declared)
@@ -517,6 +550,9 @@ class TableDraft:
         return replace(declared, fields=tuple(fields))
 
     def _check(self, declaration: Declaration) -> None:
+        for key in self.sql.foreign_keys:
+            if key.unique and key.table == self.table.name and key not in self.table.sql.foreign_keys:
+                self._check_unique(key.unique)
         entries = [each.entry for each in self._tables.values()]
         try:
             rules_of(declaration)

@@ -23,9 +23,9 @@ from stele.rules.computed_fields import computed_among, inputs_of
 from stele.rules.conditions import terms_of
 from stele.rules.declaration import Condition, Declaration, Field, field_named
 from stele.rules.initial_values import split_not_nulls, with_not_nulls
-from stele.rules.keys import key_fields
+from stele.rules.keys import fields_named
 from stele.rules.labels import columns_by_label
-from stele.rules.references import keys_of
+from stele.rules.references import keys_of, unique_of
 from stele.rules.sql import NO_SQL, Sql
 from stele.rules.table import TableEntry
 
@@ -125,7 +125,8 @@ def check_constraints(entry: TableEntry, others: Sequence[TableEntry], changes: 
         if entry.name in (child.name, key.table) and key.table in entries:
             own = {each.name: each for each in columns_in(child).values()}
             parent = with_not_nulls(entries[key.table].declaration or Declaration(), entries[key.table].sql)
-            for path, wanted in zip(key.fields, key_fields(parent), strict=False):
+            referenced = fields_named(parent, unique_of(key) or parent.primary_key)
+            for path, wanted in zip(key.fields, referenced, strict=False):
                 given, needed = of_field(own[path[0]]).element, of_field(wanted)
                 if len(path) == 1 and (given.category, given.enum) != (needed.category, needed.enum):
                     raise Invalid(WRONG_TYPE, f'foreign key constraint "{key.name}" cannot be implemented')
