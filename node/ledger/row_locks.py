@@ -71,7 +71,8 @@ class RowLocks:
             raise TimeoutError
         if len(self.claims) > 1 and self._is_deadlocked():
             detail = "deadlock detected: transactions wait for each other's rows; run this one again"
-            raise Problem("query-invalid", detail, sqlstate="40P01")
+            # Not 40P01: programs retry 40001, and would take another code for a lasting error.
+            raise Problem("condition-failed", detail)
         while blockers := claim.blockers():
             nearest = blockers[-1]
             is_holder = not nearest.blockers()

@@ -199,7 +199,7 @@ def test_a_deadlock_fails_one_transaction(shop, modes):
     shop.a.execute(f"BEGIN; SELECT 1 FROM t WHERE id = 1 FOR {mode}")
     shop.b.execute(f"BEGIN; SELECT 1 FROM t WHERE id = {other} FOR {mode}")
     waiting = shop.waiting(shop.b, f"{ADD}; COMMIT")
-    assert outcome(shop.a, f"UPDATE t SET n = 7 WHERE id = {other}") == "40P01"
+    assert outcome(shop.a, f"UPDATE t SET n = 7 WHERE id = {other}") == "40001"
     assert waiting.result(HANG_S) == "COMMIT"
     assert outcome(shop.a, f"ROLLBACK; UPDATE t SET n = 7 WHERE id = {other}") == "UPDATE 1"
 
@@ -317,7 +317,7 @@ def test_concurrent_transactions_have_the_results_of_their_order_in_the_journal(
         dice = Random(seed)
         for number in range(15):
             steps = []
-            with suppress(psycopg.errors.SerializationFailure, psycopg.errors.DeadlockDetected):
+            with suppress(psycopg.errors.SerializationFailure):
                 with connection.transaction():
                     for _ in range(3):
                         kind, key = dice.choice(["read", "scan", "lock", "add", "add"]), dice.randint(1, 3)

@@ -45,7 +45,7 @@ from django.contrib.auth.models import User  # noqa: E402
 admin.site.register(Payment, list_display=["created_at", "amount", "payer"], search_fields=["memo"])
 urlpatterns = [path("admin/", admin.site.urls)]
 
-RETRYABLE = {"40001", "40P01", "08007", "57P03"}
+RETRYABLE = {"40001", "08007", "57P03"}
 
 
 def orders():

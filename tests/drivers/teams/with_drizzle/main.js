@@ -8,7 +8,7 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import { migrate } from "drizzle-orm/node-postgres/migrator";
 import { accounts, payments } from "./schema.js";
 
-const RETRYABLE = ["40001", "40P01", "08007", "57P03"];
+const RETRYABLE = ["40001", "08007", "57P03"];
 const db = drizzle({ connection: {} });
 
 // Drizzle wraps the driver's error.

@@ -20,7 +20,7 @@ import (
 	"gorm.io/gorm/logger"
 )
 
-var retryable = []string{"40001", "40P01", "08007", "57P03"}
+var retryable = []string{"40001", "08007", "57P03"}
 
 func check(err error) {
 	if err != nil {
