@@ -73,11 +73,15 @@ MIGRATIONS = (
         ALTER TABLE games ALTER host TYPE inet USING host::inet,
             ALTER fee TYPE decimal(65, 30) USING fee / 2.0;
         CREATE UNIQUE INDEX one_mail ON players (lower(mail)) WHERE level = 5;
+        CREATE TYPE medal AS ENUM ('silver', 'gold');
+        CREATE TABLE prizes (id int PRIMARY KEY, won medal DEFAULT 'gold');
+        INSERT INTO prizes VALUES (1, 'silver'), (2, DEFAULT);
         COMMENT ON TABLE clubs IS 'the league';
         COMMENT ON COLUMN players.level IS 'from 1 to 9'""",
         {
             "SELECT * FROM players": "1 1 5 None, 2 1 6 None, 3 2 5 new@x, 4 2 5 None",
             "SELECT id FROM players WHERE level = 5": "1, 3, 4",
+            "SELECT min(won), enum_range(NULL::medal) FROM prizes": "silver {silver,gold}",
             "SELECT id FROM clubs WHERE land = 'nl' AND name = 'red'": "1",
             "SELECT starts + lasts, host, scale(fee) FROM games": "11:00:00 ::1 30",
         },
@@ -86,6 +90,9 @@ MIGRATIONS = (
     Migration(
         """DELETE FROM clubs WHERE id = 1;
         TRUNCATE fans;
+        ALTER TYPE medal ADD VALUE 'tin' BEFORE 'silver';
+        ALTER TYPE medal RENAME TO award;
+        INSERT INTO prizes VALUES (3, 'tin');
         SELECT setval(pg_get_serial_sequence('clubs', 'id'), 500);
         ALTER TABLE clubs RENAME name TO title;
         INSERT INTO clubs (title) VALUES ('red')""",
@@ -96,6 +103,7 @@ MIGRATIONS = (
             "SELECT id FROM players WHERE lower(mail) = 'new@x'": "3",
             "SELECT id, team FROM scores": "7 None, 8 2, 9 3",
             "SELECT * FROM fans": "",
+            "SELECT id FROM prizes WHERE won < 'gold'::award": "1, 3",
         },
         {
             "INSERT INTO clubs VALUES (9, 'blue')": "23505",

@@ -35,6 +35,8 @@ _MIGRATION = (
     "INSERT INTO versions VALUES ({number})",
     "ALTER TABLE parents ADD new int NOT NULL DEFAULT 1",
     "CREATE TABLE t{number} (id serial PRIMARY KEY, lasts interval DEFAULT '1 day')",
+    "CREATE TYPE e{number} AS ENUM ('a')",
+    "ALTER TABLE t{number} ADD e e{number} DEFAULT 'a'",
     "INSERT INTO t{number} DEFAULT VALUES",
     "ALTER TABLE t{number} ALTER lasts DROP DEFAULT, ALTER lasts TYPE text",
     "ALTER TABLE parents RENAME new TO c{number}",

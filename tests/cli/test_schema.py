@@ -94,6 +94,7 @@ ALTER TABLE "Or-der" ALTER id TYPE bigint;
 ALTER TABLE "Or-der" ADD o OBJECT<"x y" INT>, ADD FOREIGN KEY (b) REFERENCES "select";
 CREATE INDEX ON "Or-der" (o."x y"); CREATE PROVABLE INDEX ON "select" (id) SUM (n);
 {POSTGRES}ALTER TABLE "select" ALTER n SET DEFAULT 4, ADD a bigint REFERENCES "Or-der";
+CREATE TYPE "Mood" AS ENUM ('o''k'); ALTER TABLE "select" ADD m "Mood"[] DEFAULT ARRAY['o''k']::"Mood"[];
 """
 
 

@@ -17,11 +17,13 @@ VALUES = {
     "boolean": ("true", "false", "NULL"),
     "numeric": ("1.50", "2.00", "NULL"),
     "inet": ("'9.0.0.1'", "'10.0.0.1/32'", "'10.0.0.1'", "NULL"),
+    "USER-DEFINED": ("'sad'", "'ok'", "NULL"),
     "date": ("'2020-01-02'", "'2021-03-04'", "NULL"),
 }
-TYPES = ("integer", "integer", "integer", "text", "boolean", "numeric(6,2)", "date", "inet")
+TYPES = ("mood", "integer", "integer", "integer", "text", "boolean", "numeric(6,2)", "date", "inet")
 ACTIONS = ("NO ACTION", "RESTRICT", "CASCADE", "CASCADE", "SET NULL")
 SCHEMA = (
+    "CREATE TYPE mood AS ENUM ('sad', 'ok')",
     "CREATE TABLE ta (k int PRIMARY KEY, a text, b int)",
     "CREATE TABLE tb (k int PRIMARY KEY, a int REFERENCES ta ON DELETE CASCADE, b int UNIQUE)",
     "INSERT INTO ta VALUES (0, 'x', 1), (1, 'y', NULL), (2, 'x', 2), (3, NULL, 2)",
@@ -76,6 +78,7 @@ DEFINITIONS = {
     "CREATE INDEX {new_index} ON {table} ({column}) INCLUDE ({number})": 0.5,
     "ALTER INDEX {index} RENAME TO {new_index}": 1,
     "DROP INDEX {index}": 2,
+    "ALTER TYPE mood ADD VALUE '{note}' BEFORE 'ok'": 1,
     "COMMENT ON TABLE {table} IS '{note}'": 0.5,
     "COMMENT ON COLUMN {table}.{column} IS '{note}'": 1,
 }
@@ -100,7 +103,14 @@ def answer(client, step):
     if sqlstates := errors(found):
         # Of several violated constraints, either may be reported.
         return [("E", "ERROR", "23" if sqlstates[0].startswith("23") else sqlstates[0])]
-    return [each for each in found if each[0] in "TCD"]
+    return [without_own_oids(each) for each in found if each[0] in "TCD"]
+
+
+def without_own_oids(response):
+    """Each database numbers its enums differently."""
+    if response[0] != "T":
+        return response
+    return "T", *[(name, min(oid, 16_384), *rest) for name, oid, *rest in response[1:]]
 
 
 def texts(responses):
@@ -199,7 +209,7 @@ class Judge:
     def _step(self):
         dice, tables = self.dice, self._tables()
         if not tables:
-            return SCHEMA[0]
+            return SCHEMA[1]
         table = dice.choice([*tables])
         (key, _), *columns = tables[table]
         columns = columns or [("a", "integer")]
@@ -228,7 +238,7 @@ class Judge:
             new_column=self._free(COLUMNS, dict(tables[table])),
             new_index=self._free(INDEXES, [*indexes, *constraints]),
             type=new_type,
-            default=dice.choice(VALUES[new_type.partition("(")[0]]),
+            default=dice.choice(VALUES[new_type.partition("(")[0].replace("mood", "USER-DEFINED")]),
             not_null=dice.choice(["", "NOT NULL"]),
             cascade=dice.choice(["", "CASCADE"]),
             action=action,

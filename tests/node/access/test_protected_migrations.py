@@ -2,6 +2,7 @@
 
 # ruff: noqa: F811, S608
 
+from datetime import UTC, datetime, timedelta
 from itertools import count
 
 import pytest
@@ -84,6 +85,18 @@ def refusal(post, statements):
         if "rows" not in (answer := post(f"{session}/query", {"statement": each, "dialect": "postgres"})):
             return answer
     return None if "seq" in (answer := post(f"{session}/commit", {})) else answer
+
+
+def test_a_role_on_one_table_uses_its_enums_and_changes_none(node, client, ledger):
+    types = "CREATE TYPE mood AS ENUM ('ok'); CREATE TYPE hidden AS ENUM ('x')"
+    commit(poster(node, ledger), f"{types}; ALTER TABLE u ADD m mood DEFAULT 'ok'")
+    token = client.create_token("moody", datetime.now(UTC) + timedelta(hours=1))
+    for table in ("u", "_stele_types"):
+        post = poster(node, ledger, token)
+        assert table == "u" or outcome(post, "SELECT 'x'::hidden") == "0A000"
+        client.add_grant("moody", "admin", ledger=ledger.name, table=table)
+        assert outcome(post, "SELECT m FROM u WHERE m = 'ok'::mood") == "ok"
+        assert outcome(post, "ALTER TYPE mood ADD VALUE 'sad'") == "42501"
 
 
 def is_protection(problem):
