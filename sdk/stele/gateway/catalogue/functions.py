@@ -62,6 +62,7 @@ _NOTHING = (
     "pg_get_partkeydef(oid) text",
     "pg_get_function_arguments(oid) text",
     "pg_get_function_result(oid) text",
+    "pg_get_functiondef(oid) text",
     "pg_get_statisticsobjdef_columns(oid) text",
     "pg_get_ruledef(oid) text",
     "pg_get_triggerdef(oid) text",

@@ -1,0 +1,1 @@
+ALTER TABLE accounts ADD COLUMN tags text[], ADD COLUMN photo bytea;
