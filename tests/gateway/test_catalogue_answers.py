@@ -48,6 +48,7 @@ WRITTEN = [
         ]
     ),
     ["SELECT * FROM pg_tables WHERE schemaname = 'public' ORDER BY 2"],
+    [f"SELECT relname, reltype > 0, pg_get_functiondef(oid), (' -' || relnatts)::int8 {PUBLIC}"],
     ["SELECT * FROM pg_indexes WHERE schemaname = current_schema ORDER BY indexname DESC"],
     [f"SELECT relkind, count(*), sum(relnatts) / 2, max(relname) {PUBLIC} GROUP BY relkind ORDER BY 1"],
     [
