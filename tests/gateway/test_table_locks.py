@@ -53,7 +53,7 @@ def test_only_two_shared_modes_agree(connect, database):  # noqa: F811
         holder.execute("COMMIT")
 
 
-@pytest.mark.parametrize("before", [""])
+@pytest.mark.parametrize("before", ["", "TABLE other;"])
 def test_a_waiter_sees_what_the_holder_has_committed(connect, database, before):  # noqa: F811
     holder, waiter, other = (connect(database) for _ in range(3))
     holder.execute("CREATE TABLE t (n int); CREATE TABLE other (n int)")

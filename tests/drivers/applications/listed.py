@@ -32,11 +32,23 @@ class Application(NamedTuple):
     """A pattern for each `table.column` whose values differ between runs, besides times and UUIDs."""
 
 
+def django_ledger(folder):
+    install = sys.executable, "-m", "pip", "install", "--no-deps", "--only-binary=:all:", "--no-compile"
+    run(*install, "--target", folder / "new", "-r", HERE / "django_ledger" / "requirements.txt")
+    run(*install, "--target", folder / "old", "django-ledger==0.6.4")
+    return sys.executable, HERE / "django_ledger" / "main.py", folder
+
+
 APPLICATIONS = {
     "django_contrib": Application(
         lambda folder: (sys.executable, HERE / "django_contrib" / "main.py"),
         changed="django_site.name",
         varying=r"auth_user\.password|django_session\..*",
+    ),
+    "django_ledger": Application(
+        django_ledger,
+        changed="django_ledger_invoicemodel.invoice_status",
+        varying=r"django_session\..*|.*accountmodel\.path|.*ledgermodel\.(additional_info|ledger_xid|name)",
     ),
     "vendure": Application(
         lambda folder: ("node", node_package(HERE / "vendure", folder) / "main.cjs"),
