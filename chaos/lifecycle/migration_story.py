@@ -76,6 +76,10 @@ MIGRATIONS = (
         CREATE TYPE medal AS ENUM ('silver', 'gold');
         CREATE TABLE prizes (id int PRIMARY KEY, won medal DEFAULT 'gold');
         INSERT INTO prizes VALUES (1, 'silver'), (2, DEFAULT);
+        CREATE TABLE kits (id int PRIMARY KEY, code text UNIQUE);
+        CREATE TABLE bibs (id int PRIMARY KEY, kit text REFERENCES kits (code));
+        INSERT INTO kits VALUES (1, 'home');
+        INSERT INTO bibs VALUES (1, 'home');
         COMMENT ON TABLE clubs IS 'the league';
         COMMENT ON COLUMN players.level IS 'from 1 to 9'""",
         {
@@ -108,6 +112,8 @@ MIGRATIONS = (
         {
             "INSERT INTO clubs VALUES (9, 'blue')": "23505",
             "INSERT INTO players VALUES (9, 1)": "23503",
+            "INSERT INTO bibs VALUES (2, 'away')": "23503",
+            "UPDATE kits SET code = 'away'": "23503",
             "UPDATE players SET mail = 'NEW@x' WHERE id = 4": "23505",
         },
     ),

@@ -68,6 +68,7 @@ DEFINITIONS = {
     "ALTER TABLE {table} ADD UNIQUE ({column})": 1,
     "ALTER TABLE {table} ADD CHECK ({column} IS NOT NULL OR {key} < 6)": 1,
     "ALTER TABLE {table} ADD FOREIGN KEY ({number}) {references}": 3,
+    "ALTER TABLE {table} ADD FOREIGN KEY ({number}) REFERENCES tb (b) {action}": 2,
     "ALTER TABLE {table} DROP CONSTRAINT {constraint}": 2,
     "ALTER TABLE {table} RENAME CONSTRAINT {constraint} TO {new_index}": 1,
     "CREATE INDEX {new_index} ON {table} ({column})": 3,
