@@ -14,6 +14,7 @@ from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(900)]
 
+MARKS = {"gitea": pytest.mark.slow}
 CATALOGUE = (
     """SELECT table_name, column_name, data_type, character_maximum_length, is_nullable
     FROM information_schema.columns WHERE table_schema = 'public'""",
@@ -71,7 +72,7 @@ def check_history_and_receipt(ours, theirs, changed, policy):
     assert values[key][-1] in verified.out
 
 
-@pytest.mark.parametrize("name", APPLICATIONS)
+@pytest.mark.parametrize("name", [pytest.param(each, marks=MARKS.get(each, ())) for each in APPLICATIONS])
 def test_an_application_migrates_and_works_as_with_postgres(name, postgres, tmp_path):  # noqa: F811
     install, changed, varying = APPLICATIONS[name]
     command = install(tmp_path)
