@@ -1,4 +1,4 @@
-"""INCLUDE and the operator classes of indexes, with PostgreSQL as the judge."""
+"""INCLUDE, operator classes and collations, with PostgreSQL as the judge."""
 
 # ruff: noqa: F811
 
@@ -29,3 +29,16 @@ def test_included_columns_follow_migrations(database, postgres):
         ):
             compare(script, CLASSES, "SELECT indexdef FROM pg_indexes WHERE tablename = 't'")
             compare(*[CATALOGUE] * ("DROP" not in script))  # PostgreSQL keeps a dropped column's number.
+
+
+def test_the_catalogue_shows_the_collations_of_columns(database, postgres):
+    shown = (
+        "SELECT attname, collname, collisdeterministic FROM pg_attribute "
+        "JOIN pg_collation c ON c.oid = attcollation WHERE attrelid = 't'::regclass",
+        "SELECT column_name, collation_name FROM information_schema.columns WHERE table_name = 't'",
+    )
+    with judged(database, postgres) as compare:
+        compare('CREATE TABLE t (a text COLLATE "C" PRIMARY KEY, b text COLLATE "default")', *shown)
+        compare("INSERT INTO t VALUES ('a')", 'ALTER TABLE t ADD c varchar(9) COLLATE "POSIX"')
+        compare('ALTER TABLE t ALTER b TYPE text COLLATE "C"', "ALTER TABLE t RENAME b TO d", *shown)
+        compare("ALTER TABLE t ALTER c TYPE int USING 1", "ALTER TABLE t ALTER d TYPE text", *shown)

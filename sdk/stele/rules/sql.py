@@ -33,6 +33,8 @@ class SqlColumn(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """NOT NULL of a column with an initial value."""
     type: str | Enum = ""
     """A type that the field cannot name (stele.rules.column_types). For an array, that of the elements."""
+    collation: Literal["", "C", "POSIX"] = ""
+    """Only the catalogue shows it, because texts have one order."""
 
 
 class Computed(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

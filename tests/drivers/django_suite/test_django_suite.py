@@ -32,6 +32,7 @@ REFUSALS = ("0A000", "42883", "54000")
 """The SQLSTATEs that say that Stele lacks a feature or has a limit. Other failures are wrong answers."""
 
 EXPLAINED = {
+    "test_creation_in_transaction": "needs read committed, and gets 40001 in a thread",
     "test_deep_distinct": "expects an order without ORDER BY",
     "test_skip_locked_skips_locked_rows": "catches the refusal of SKIP LOCKED in a thread",
 }

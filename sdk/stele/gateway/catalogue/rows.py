@@ -43,6 +43,7 @@ NO_MODIFIER = -2
 _PUBLIC, _OWNER, _HEAP, _BTREE = SCHEMAS["public"], 10, 2, 403
 _OIDS = range(16_384, 1 << 31)
 """The OIDs available for user objects. They stay below 2**31, because JDBC reads them as signed."""
+_COLLATION_OIDS = {"default": 100, "C": 950, "POSIX": 951}
 _COLLATIONS = {"text": 100, "varchar": 100, "bpchar": 100, "name": 950}
 _INDEXED_AS = {"varchar": "text", "cidr": "inet"}
 _BITS = {"int2": 16, "int4": 32, "int8": 64, "float4": 24, "float8": 53}
@@ -60,6 +61,11 @@ class _Column(NamedTuple):
     not_null: bool = False
     default: str = ""
     identity: Identity | None = None
+    collation: str = ""
+
+    @property
+    def collation_oid(self) -> int:
+        return _COLLATION_OIDS[self.collation] if self.collation else _collation(self.type.name)
 
     @property
     def generation(self) -> str | None:
@@ -157,8 +163,11 @@ class Rows:
         self._add("pg_tablespace", oid=1663, spcname="pg_default", spcowner=_OWNER)
         self._add("pg_am", oid=_HEAP, amname="heap", amtype="t")
         self._add("pg_am", oid=_BTREE, amname="btree", amtype="i")
-        for oid, name in ((100, "default"), (950, "C")):
-            self._add("pg_collation", oid=oid, collname=name, collnamespace=11, collencoding=-1)
+        for name, oid in _COLLATION_OIDS.items():
+            self._add(
+                "pg_collation", oid=oid, collname=name, collnamespace=11, collencoding=-1,
+                collisdeterministic=True,
+            )  # fmt: skip
         for name, setting in (_SETTINGS | self.contents.settings).items():
             self._add("pg_settings", name=name, setting=setting)
         self.of["pg_get_keywords"] = [
@@ -194,14 +203,15 @@ class Rows:
             relreplident="d" if oid in _OIDS and more["relkind"] == "r" else "n", **more,
         )  # fmt: skip
         for number, each in enumerate(columns, 1):
-            column, (kind, modifier, _), not_null, default, identity = each
+            column, (kind, modifier, _), not_null, default, identity, _ = each
             found = system_type(kind)
             self.texts["format_type", found.oid, modifier] = format_type(kind, modifier)
             self._add(
                 "pg_attribute", attrelid=oid, attname=column, atttypid=found.oid, attstattarget=-1,
                 attlen=found.length, attnum=number, attndims=int(kind[0] == "_"), attcacheoff=-1,
                 atttypmod=modifier, attbyval=0 < found.length <= 8, attstorage=_storage(kind),
-                attnotnull=not_null, atthasdef=bool(default), attislocal=True, attcollation=_collation(kind),
+                attnotnull=not_null, atthasdef=bool(default), attislocal=True,
+                attcollation=each.collation_oid,
                 attidentity=identity.kind[0] if identity and each.generation else "",
             )  # fmt: skip
             if default:
@@ -214,6 +224,7 @@ class Rows:
             _Column(
                 each.name, of_column(each).described_in_mirror if each.mirrors else of_column(each),
                 each.not_null or each.name in key, self._default(info, each), each.notes.identity,
+                (info.sql or NO_SQL).column(each.name).collation,
             )
             for each in declaration.fields
         ]  # fmt: skip
@@ -264,7 +275,7 @@ class Rows:
                 ordinal_position=number, column_default=column.default or None,
                 is_nullable="NO" if column.not_null else "YES", udt_catalog=self.contents.database,
                 udt_schema="public" if column.type.enum else "pg_catalog",
-                dtd_identifier=str(number), is_self_referencing="NO",
+                dtd_identifier=str(number), is_self_referencing="NO", collation_name=column.collation or None,
                 identity_cycle="NO", is_generated="NEVER", is_updatable="YES", **_identity_columns(column),
             )  # fmt: skip
             if column.identity is not None:
@@ -338,7 +349,7 @@ class Rows:
             indisunique=unique, indisprimary=oid == table.key_oid, indimmediate=True, indisvalid=valid,
             indisready=True, indislive=True, indnatts=len(paths) + len(covered), indkey=numbers + covered,
             indclass=[*map(self._operator_class, columns, options)],
-            indcollation=[_collation(each.type.name) for each in columns],
+            indcollation=[each.collation_oid for each in columns],
             indoption=[*map(_option_bits, options)],
             indexprs=", ".join(compress(expressions, map(not_, numbers))) or None, indpred=where[0] or None,
         )  # fmt: skip

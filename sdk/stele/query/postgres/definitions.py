@@ -287,10 +287,11 @@ class DefinitionParser(IdentityParser):
     def _alter_column(self, draft: TableDraft, name: Identifier) -> None:
         if self.take("TYPE") or self.take_all("SET", "DATA", "TYPE"):
             new = type_of(self.type_name())
-            self._collation(field_of(new, name.at))
+            collation = self._collation(field_of(new, name.at)) if self.next_is("COLLATE") else ""
             first = self.tokens[min(self.place + 1, len(self.tokens) - 1)].at
             using = (self.expression(), self.text[first : self.token.at]) if self.take("USING") else None
             draft.change_type(name, new, using)
+            draft.collate(name, collation)
             return
         if self.take("RESTART"):
             draft.identity(name)
@@ -315,13 +316,12 @@ class DefinitionParser(IdentityParser):
         else:
             raise self.unsupported("this change of a column")
 
-    def _collation(self, field: Field) -> bool:
-        """Parse COLLATE, if it follows."""
-        if not self.take("COLLATE"):
-            return False
-        if self.label().text not in ("C", "POSIX", "default") or field.type != "STRING":
+    def _collation(self, field: Field) -> str:
+        """Parse COLLATE. The default collation has no name."""
+        self.need("COLLATE")
+        if (name := self.label().text) not in ("C", "POSIX", "default") or field.type != "STRING":
             raise self.unsupported('a collation other than "C"')
-        return True
+        return "" if name == "default" else name
 
     def _alter_sequence(self) -> list[Step]:
         is_optional, name = self.take_all("IF", "EXISTS"), self.table_name()
@@ -392,8 +392,8 @@ class DefinitionParser(IdentityParser):
                 if identity is not None:
                     raise self.error("42601", f'column "{name.text}" is numbered twice', token.at)
                 identity = self.identity(field, draft.table.name, name.text)
-            elif self._collation(field):
-                continue
+            elif self.next_is("COLLATE"):
+                self._constraints.append(partial(draft.collate, name, self._collation(field)))
             elif (token := self.take("NOT", "NULL", "DEFAULT")) is not None:
                 word = self.need("NULL").word if token.word == "NOT" else token.word
                 if word in given:

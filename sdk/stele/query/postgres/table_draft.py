@@ -137,6 +137,9 @@ class TableDraft:
             raise self._wrong_column("42601", name, "is an identity column")
         self._put(_checked(new, name.at))
 
+    def collate(self, name: Identifier, collation: str) -> None:
+        self.sql = self.sql.with_column(self.column(name).name, collation=collation)
+
     def change_default(self, name: Identifier, expression: str) -> None:
         """Set or drop a column's default. A serial column loses its counter."""
         if self.is_identity(name):
