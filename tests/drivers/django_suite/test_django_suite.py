@@ -27,12 +27,12 @@ MODULES = (
 )
 PASSING_SHARE_MIN = 0.95
 LEDGERS = ("default", "other")
-MODULE_TIMEOUT_S = 1800
+RUN_TIMEOUT_S = 1800
 REFUSALS = ("0A000", "42883", "54000")
 """The SQLSTATEs that say that Stele lacks a feature or has a limit. Other failures are wrong answers."""
 
 EXPLAINED = {
-    "test_creation_in_transaction": "needs read committed, and gets 40001 in a thread",
+    "test_creation_in_transaction": "needs read committed, to see both no row and the new row",
     "test_deep_distinct": "expects an order without ORDER BY",
     "test_skip_locked_skips_locked_rows": "catches the refusal of SKIP LOCKED in a thread",
 }
@@ -43,7 +43,8 @@ EXPLAINED = {
 def suite(tmp_path):
     """The folder of the tests of the installed Django."""
     wanted = f"django=={version('django')}"
-    run(sys.executable, "-m", "pip", "download", "--no-deps", "--no-binary=django", wanted, cwd=tmp_path)
+    download = sys.executable, "-m", "pip", "download", "--no-deps", "--no-binary=django", wanted
+    run(*download, cwd=tmp_path, timeout_s=RUN_TIMEOUT_S)
     (archive,) = tmp_path.glob("*.tar.gz")
     shutil.unpack_archive(archive, tmp_path)
     (found,) = tmp_path.glob("*/tests")
@@ -66,7 +67,7 @@ def outcomes(suite, labels, dsns):
         *labels,
         cwd=suite,
         env=environment,
-        timeout_s=MODULE_TIMEOUT_S,
+        timeout_s=RUN_TIMEOUT_S,
     )
     return first_failures(file)
 

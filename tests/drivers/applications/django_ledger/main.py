@@ -165,8 +165,8 @@ def main():
     for papers in (entity.get_invoices(), entity.get_bills()):
         pay(entity, papers.approved().get(), date(YEAR, 4, 1))
     trade(entity, date(YEAR, 5, 1))
-    for title, get in pages(entity).items():
-        print(title, re.findall(r"\d[\d,]*\.\d\d\b(?=\s*<)", get()))
+    for title, get in pages(entity).items():  # Transactions of one day come in any order.
+        print(title, sorted(re.findall(r"\d[\d,]*\.\d\d\b(?=\s*<)", get())))
     for paper in drafts(entity, date(YEAR, 6, 1)):
         print(paper.itemtransactionmodel_set.all().delete(), paper.delete(force_db_delete=True))
     print(entity.create_customer({"customer_name": "Nobody", "description": "A mistake"}).delete())
