@@ -92,6 +92,17 @@ def test_an_upsert_in_parts_finds_repeated_values_of_a_partial_index(both):
     both(upsert, [1])
 
 
+def test_an_upsert_in_parts_compares_keys_in_the_style_of_the_session(both):
+    both("CREATE TABLE t (id text PRIMARY KEY, v text, n int)")
+    keys = ["'P1D'", *[f"'{number}'" for number in range(30)], "interval '1 day'::text"]
+    rows = ", ".join([f"({key}, {WIDE})" for key in keys])
+    upsert = f"INSERT INTO t VALUES {rows} ON CONFLICT (id) DO UPDATE SET n = 1"
+    both("SET IntervalStyle = iso_8601")
+    assert both(upsert) == "21000"
+    both("RESET IntervalStyle")
+    assert both(upsert)[0] == "INSERT 0 32"
+
+
 def test_a_write_whose_parts_would_read_each_other_changes_nothing(ours):
     ours.execute("CREATE TABLE t (id int PRIMARY KEY, v text, n int)")
     ours.execute(f"INSERT INTO t SELECT n, {WIDE}, 0 FROM generate_series(1, 30) n")

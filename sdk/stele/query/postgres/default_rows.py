@@ -59,13 +59,16 @@ def proposed_rows(
     parameters: Sequence[str | None],
     parameter_types: Sequence[str | None],
     time_zone: str,
+    interval_style: str,
 ) -> list[dict[str, Value]]:
     """Evaluate the rows of an INSERT … VALUES without constraints and counters. Raises QueryError."""
     fields = (declaration or Declaration()).fields
     plain = [with_identity(each, None) if each.notes.identity else each for each in fields]
     loose = tuple([replace(each, not_null=False) for each in plain])
     tables = [Table.new(table, Declaration(loose))]
-    made = plan(insert, tables, parameter_types=parameter_types, time_zone=time_zone)
+    made = plan(
+        insert, tables, parameter_types=parameter_types, time_zone=time_zone, interval_style=interval_style
+    )
     changes = made.changed({table: _empty_table()}, parameters)
     return [each.document if fields else {"key": each.key} for each in changes]
 
