@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from typing import Any
-from urllib.parse import unquote
 
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.rules.declaration import Declaration, Field, quoted
@@ -16,6 +15,7 @@ RULE = "primary-key"
 _FORBIDDEN = "\x00-\x1f/\x7f-\x9f\ud800-\udfff"
 _in_single = re.compile(f"[%{_FORBIDDEN}]")
 _in_composite = re.compile(f"[%,{_FORBIDDEN}]")
+_escapes = re.compile("(?:%[0-9A-F]{2})+")
 _RESERVED = {"": "%", ".": "%2E", "..": "%2E%2E"}
 
 
@@ -35,7 +35,8 @@ def key_values(fields: Sequence[Field], key: str) -> dict[str, Any]:
     """The inverse of `derived_key`: the stored values that give `fields` this key. Raises Unfit."""
     texts = key.split(",") if len(fields) > 1 else ["" if key == "%" else key]
     found = {}
-    for field, text in zip(fields, map(unquote, texts), strict=True):
+    for field, escaped in zip(fields, texts, strict=True):
+        text = _escapes.sub(_unescaped, escaped)
         value = int(text) if field.type == "INT" else text == "true" if field.type == "BOOL" else text
         found[field.name] = stored_value(field, value)
     return found
@@ -48,6 +49,10 @@ def value_text(value: str | int) -> str:
 
 def _escaped(match: re.Match[str]) -> str:
     return "".join(f"%{each:02X}" for each in match[0].encode(errors="surrogatepass"))
+
+
+def _unescaped(match: re.Match[str]) -> str:
+    return bytes.fromhex(match[0].replace("%", "")).decode(errors="replace")
 
 
 def key_fields(declaration: Declaration | None) -> list[Field]:
