@@ -61,8 +61,9 @@ class Converting:
         return command
 
     def _check_labels(self, command: Transact) -> None:
-        state = self.store.machine.ledgers.get(command.ledger)
-        for each in () if state is None else command.operations:
+        if (state := self.store.machine.ledgers.get(command.ledger)) is None:
+            return
+        for each in command.operations:
             if (table := state.tables.get(each.table)) is not None and table.active and each.payload:
                 check_unlabelled(table.entry, written_names(each.op, each.payload))
 

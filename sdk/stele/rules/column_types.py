@@ -45,9 +45,9 @@ def plain_field(sql_type: str | Enum) -> Field:
 
 def restriction(field: Field) -> tuple[Callable[[Any], object], str] | None:
     """The (validity test, error phrase) that `field.sql_type` adds to the plain field, or None."""
-    if isinstance(enum := field.sql_type, Enum):
-        return frozenset(enum.labels).__contains__, f"is not a label of the enum {enum.name}"
-    name, _, argument = field.sql_type.rstrip(")").partition("(")
+    if isinstance(sql_type := field.sql_type, Enum):
+        return frozenset(sql_type.labels).__contains__, f"is not a label of the enum {sql_type.name}"
+    name, _, argument = sql_type.rstrip(")").partition("(")
     match name:
         case "time":
             digits = int(argument or 6)

@@ -13,7 +13,7 @@ from stele.query.errors import QueryInvalid
 from stele.query.postgres import schema_steps, zones
 from stele.query.postgres.columns import without_unfit_default
 from stele.query.postgres.definitions import definition
-from stele.query.postgres.schema_steps import Redeclare
+from stele.query.postgres.schema_steps import Convert, Redeclare
 from stele.query.syntax.parser import parse
 from stele.query.syntax.schema import (
     CreateIndex,
@@ -106,6 +106,8 @@ def has_happened(effect: Effect, tables: Tables, seq: int) -> bool:
     """
     if isinstance(effect, UndropTable):
         return any(effect.table_id in (each.id, each.name) for each in tables.values())
+    if isinstance(effect, Convert):
+        effect = effect.change
     if (table := tables.get(effect.table)) is None:
         return isinstance(effect, DropTable)
     match effect:

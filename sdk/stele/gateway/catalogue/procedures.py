@@ -42,9 +42,9 @@ def add_procedures(rows: Rows) -> None:
     _add(rows, _LOWER_OID, "lower", ["text"], "text")
     for row in rows.of["pg_type"]:
         reader = row["typinput"]
-        kind = {"array_in": "anyarray", "enum_in": "anyenum"}.get(reader, row["typname"])
+        kind: str = {"array_in": "anyarray", "enum_in": "anyenum"}.get(reader) or row["typname"]
         more = ["oid", "int4"] if reader in _WITH_MODIFIER else ["oid"] * (reader == "enum_in")
-        signatures = {
+        signatures: dict[str, tuple[list[str], str]] = {
             "typinput": (["cstring", *more], kind),
             "typoutput": ([kind], "cstring"),
             "typreceive": (["internal", *more], kind),

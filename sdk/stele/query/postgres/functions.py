@@ -274,7 +274,8 @@ def _choice(name: str, arguments: Sequence[Typed], at: int) -> Typed:
 
 def _null_if(name: str, arguments: Sequence[Typed], at: int) -> Typed:
     # PostgreSQL compares cidr values as inet, which other comparisons skip so that an index applies.
-    types = [Type("inet") if each.name == "cidr" else each for each in compared_types(*arguments[:2], at=at)]
+    compared = compared_types(arguments[0], arguments[1], at)
+    types = [Type("inet") if each.name == "cidr" else each for each in compared]
     left, right = (
         each if each.type.name == type_.name else coerce(each, type_)
         for each, type_ in zip(arguments, types, strict=True)

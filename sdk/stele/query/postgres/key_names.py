@@ -38,7 +38,7 @@ def properties_of(declaration: Declaration | None, key: AnyKey) -> ForeignKey:
     is_deferred = any(key.name in each.deferred for each in notes)
     columns = tuple([path[0] for path in key.fields])
     return ForeignKey(
-        key.name, columns, key.table, ACTIONS[on_delete], ACTIONS[on_update], *[is_deferred] * 2
+        key.name, columns, key.table, ACTIONS[on_delete], ACTIONS[on_update], is_deferred, is_deferred
     )
 
 

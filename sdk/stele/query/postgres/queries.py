@@ -123,14 +123,14 @@ class QueryAnalyzer(SourceAnalyzer):
         distinct = node.distinct or bool(distinct_on)
         if query.locked and (is_grouped or distinct or any(tree.own_parts(uses, tree.Window))):
             raise unsupported("FOR UPDATE with DISTINCT, groups or window functions", node.at)
-        keys_locked = []
-        for lock, each in _locked(query.locked, source, scope.own):
+        keys_locked: list[tree.Node] = []
+        for lock, rows in _locked(query.locked, source, scope.own):
             # Read access must not be enough to delay writers. The commit checks a KEY SHARE.
-            is_locked = query is self.locking and each.table in self.writable and lock.strength != "KEY SHARE"
-            if is_locked and each.stored_key is not None:
+            is_locked = query is self.locking and rows.table in self.writable and lock.strength != "KEY SHARE"
+            if is_locked and rows.stored_key is not None:
                 column = column_key(len(values) + len(keys_locked))
-                self.locks.append((column, each.table, lock.strength == "SHARE", lock.may_wait))
-                keys_locked.append(each.stored_key.node)
+                self.locks.append((column, rows.table, lock.strength == "SHARE", lock.may_wait))
+                keys_locked.append(rows.stored_key.node)
         if not (is_grouped or distinct):
             order = tuple([replace(each, expression=mirrors.stored_key(each.expression)) for each in order])
         found = tree.Select(

@@ -136,7 +136,8 @@ def conversion_step(
     table: Table, final: TableEntry, changes: Mapping[str, TypeChange], dropped_indexes: Sequence[str]
 ) -> Convert:
     """The step that changes the types, after the statement's drops, and before the rest of `final`."""
-    before, wanted = with_not_nulls(table.declaration or Declaration(), table.entry.sql), final.declaration
+    before = with_not_nulls(table.declaration or Declaration(), table.entry.sql)
+    wanted = final.declaration or Declaration()
     fields = {each.name: each for each in before.fields}
     for each in wanted.fields:
         if each.name in changes:

@@ -64,7 +64,7 @@ def _values_of_sorted_rows(node: object) -> Sequence[syntax.Node]:
     """The expressions that may be evaluated for rows which the result leaves out."""
     match node:
         case syntax.Query(syntax.Select(targets, distinct=False, distinct_on=()), order=order):
-            return [each.expression for each in (*targets, *order)]
+            return [each.expression for each in targets] + [each.expression for each in order]
     return ()
 
 
