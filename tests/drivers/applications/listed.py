@@ -5,6 +5,7 @@ database from PGHOST and its like, writes files only into its working directory,
 With the argument `time`, its last line is a JSON object with the seconds of its migration and of three pages.
 """
 
+import shutil
 import sys
 from collections.abc import Callable
 from contextlib import contextmanager
@@ -17,6 +18,7 @@ from stele.client import BlockingClient
 from tests.commands import stele
 from tests.drivers.programs import environment_of, node_package, run
 from tests.gateway.conftest import running_gateway
+from tests.required import lacking
 
 HERE = Path(__file__).parent
 RUN_TIMEOUT_S = 600
@@ -39,6 +41,14 @@ def django_ledger(folder):
     return sys.executable, HERE / "django_ledger" / "main.py", folder
 
 
+def gitea(folder):
+    if not shutil.which("micromamba"):
+        lacking("needs micromamba")
+    package = "-c", "conda-forge", "gitea=1.25.5"
+    run("micromamba", "create", "-yq", "--no-deps", "-p", folder / "gitea", *package)
+    return sys.executable, HERE / "gitea" / "main.py", folder / "gitea" / "bin" / "gitea"
+
+
 APPLICATIONS = {
     "django_contrib": Application(
         lambda folder: (sys.executable, HERE / "django_contrib" / "main.py"),
@@ -49,6 +59,13 @@ APPLICATIONS = {
         django_ledger,
         changed="django_ledger_invoicemodel.invoice_status",
         varying=r"django_session\..*|.*accountmodel\.path|.*ledgermodel\.(additional_info|ledger_xid|name)",
+    ),
+    "gitea": Application(
+        gitea,
+        changed="milestone.num_issues",
+        # Gitea stores times as integers. Hashes of commits contain times, and so do some sizes.
+        varying=r".*(_unix|_time|\.created|\.updated|size|sha1?|commit_id|merge_base)"
+        r"|user\.(passwd|salt|rands)|(action|app_state|comment)\.content",
     ),
     "vendure": Application(
         lambda folder: ("node", node_package(HERE / "vendure", folder) / "main.cjs"),
