@@ -17,6 +17,7 @@ from chaos.lab.access import TOKEN
 from chaos.trials.trial import again_and_again, nodes_at, until
 from stele.client import Client, Ledger, SteleError
 from stele.client.queries.postgres import PostgresStatements, PostgresTransaction, Statement
+from stele.rules.sql import TYPES_TABLE
 
 _LEDGER = "trial-migrations"
 _PARENTS, _STAYING = 305, 300
@@ -113,7 +114,8 @@ class Migrations:
             versions = {int(str(number)) for (number,) in await read("SELECT number FROM versions")}
             parents = await read("SELECT * FROM parents")
             children = await read("SELECT parent FROM children")
-            tables = {each.name for each in await ledger.tables()} - {"versions", "parents", "children"}
+            others = {"versions", "parents", "children", TYPES_TABLE}
+            tables = {each.name for each in await ledger.tables()} - others
             filled = {name for name in tables if await read(f"SELECT id FROM {name}") == [["1"]]}  # noqa: S608
         found = []
         if not self._acknowledged <= versions or not {f"t{each}" for each in versions} == tables == filled:
