@@ -54,6 +54,17 @@ def test_a_cascade_is_reverted_from_the_parent_down(pair, post):
     assert [outcome(post, f"TABLE {each}") for each in ("clubs", "players", "scores")] == before
 
 
+def test_a_revert_leaves_out_a_dropped_column_whose_name_is_in_use_again(pair, post):
+    commit(post, "CREATE TABLE dues (id int PRIMARY KEY, n int, fee numeric)")
+    commit(post, "INSERT INTO dues VALUES (1, 1, 1.50)")
+    commit(post, "ALTER TABLE dues DROP fee; ALTER TABLE dues ADD fee text")
+    seq = commit(post, "UPDATE dues SET n = 2, fee = 'new'")
+    for _ in range(2):
+        assert stele("document", "revert", pair.name, "dues", seq).code == 0
+    assert outcome(post, "TABLE dues") == "1 1 None"
+    assert len(list(pair.old.history("dues", "1"))) == 3
+
+
 def test_a_revert_starts_no_cascade(pair, post):
     commit(post, MIGRATIONS[0].statements)
     seq = commit(post, "INSERT INTO teams VALUES (9)")

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import islice
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 import msgspec
 
@@ -30,6 +30,7 @@ from stele.client import (
     UniqueViolation,
 )
 from stele.format.names import table_name
+from stele.rules.sql import NO_SQL
 from stele.rules.system import ATTACHMENTS_TABLE
 from stele.wire.query_time import LONGEST
 
@@ -202,13 +203,17 @@ def _revisions(ledger: BlockingLedger, table_id: str, spans: Sequence[range]) ->
 
 
 def _plan(ledger: BlockingLedger, table: str, written: dict[str, list[_Write]]) -> Iterator[_Undo | _Left]:
-    documents = iter(written.items())
+    documents, sql = iter(written.items()), ledger.table(table).sql or NO_SQL
+    # A put cannot store the old value of a dropped column whose name is now the label of another column.
+    omitted = {each.label for each in sql.columns} & {*sql.dropped}
     with ThreadPoolExecutor(_READS_AT_ONCE) as pool:
         while some := list(islice(documents, 4 * _READS_AT_ONCE)):
-            yield from pool.map(partial(_undo_of, ledger, table), *zip(*some, strict=True))
+            yield from pool.map(partial(_undo_of, ledger, table, omitted), *zip(*some, strict=True))
 
 
-def _undo_of(ledger: BlockingLedger, table: str, key: str, writes: Sequence[_Write]) -> _Undo | _Left:
+def _undo_of(
+    ledger: BlockingLedger, table: str, omitted: set[str], key: str, writes: Sequence[_Write]
+) -> _Undo | _Left:
     """Plan the write that reverts one document, or say why the document stays.
 
     Only the last consecutive versions in `writes` are undone, so that an unselected write between them stays.
@@ -227,9 +232,10 @@ def _undo_of(ledger: BlockingLedger, table: str, key: str, writes: Sequence[_Wri
     if any(each.erased is not None for each in revisions):
         # An older content must not take the place of an erased one, either.
         return _Left(key, "it has erased contents")
-    data = before.data if versions.start else None
+    data = _without(before.data, omitted) if versions.start else None
     text = msgspec.json.encode(data)
-    is_unchanged = text == msgspec.json.encode(current.data)  # As texts, because True == 1.
+    # As texts, because True == 1.
+    is_unchanged = text == msgspec.json.encode(_without(current.data, omitted))
     if current.version != versions[-1] and not is_unchanged:
         return written_since
     shortfalls = []
@@ -244,6 +250,10 @@ def _undo_of(ledger: BlockingLedger, table: str, key: str, writes: Sequence[_Wri
         return _Left(key, None, shortfalls)
     operation = Delete(table, key) if data is None else Put(table, key, data)
     return _Undo(operation, current.read_seq, len(text) + 2 * len(msgspec.json.encode(key)), shortfalls)
+
+
+def _without(data: dict[str, Any] | None, names: set[str]) -> dict[str, Any] | None:
+    return data and {name: value for name, value in data.items() if name not in names}
 
 
 def _file_shortfalls(
