@@ -17,12 +17,12 @@ from stele.query.postgres import (
     jsonb,
     numeric,
     text_forms,
-    texts,
     times,
     zones,
 )
 from stele.query.postgres.sqlstates import (
     NOT_SUPPORTED,
+    TEXT_TOO_LONG,
     WRONG_TYPE,
     Failed,
     Invalid,
@@ -209,10 +209,18 @@ def _fitting(target: Type, context: Context) -> Convert:
     if not target.arguments or (target.category == "D" and target.modifier == SECOND_DIGITS):
         return same
     if target.category == "S":
-        return partial(texts.fitted, target, context == "explicit")
+        return partial(_fitted_text, target, context == "explicit")
     if target.name == "numeric":
         return partial(numeric.fitted, target.arguments[0], target.arguments[1])
     return partial(day_times.with_digits if target.name == "time" else times.with_digits, target.arguments[0])
+
+
+def _fitted_text(type_: Type, is_explicit: bool, text: str) -> str:
+    """A text as varchar(n) or char(n). Only an explicit cast may cut off more than spaces."""
+    (length,) = type_.arguments
+    if not is_explicit and text[length:].strip(" "):
+        raise Failed(TEXT_TOO_LONG, f"value too long for type {type_}")
+    return text[:length].rstrip(" ") if type_.name == "bpchar" else text[:length]
 
 
 def can_coerce(source: Type, target: Type, context: Context = "implicit") -> bool:

@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from stele.query.postgres.letters import lower
 from stele.query.postgres.sqlstates import (
     INVALID_ARGUMENT,
     LIMIT_EXCEEDED,
-    TEXT_TOO_LONG,
     Failed,
     unsupported_value,
 )
-
-if TYPE_CHECKING:
-    from stele.query.postgres.types import Type
 from stele.query.values.like import matcher
 from stele.query.values.operators import TEXT_SIZE_MAX
 
@@ -42,14 +36,6 @@ def bounded(text: str) -> str:
 def joined(separator: str, parts: list[str]) -> str:
     check_length(sum(map(len, parts)) + len(separator) * (len(parts) - 1))
     return separator.join(parts)
-
-
-def fitted(type_: Type, is_explicit: bool, text: str) -> str:
-    """A text as varchar(n) or char(n). Only an explicit cast may cut off more than spaces."""
-    (length,) = type_.arguments
-    if not is_explicit and text[length:].strip(" "):
-        raise Failed(TEXT_TOO_LONG, f"value too long for type {type_}")
-    return text[:length].rstrip(" ") if type_.name == "bpchar" else text[:length]
 
 
 def substring(text: str, start: int, length: int | None = None) -> str:
