@@ -57,6 +57,11 @@ def table_refusal(
     most = limits.LEGACY_INDEXES_PER_TABLE_MAX if has_few_indexes else limits.INDEXES_PER_TABLE_MAX
     if len(entry.indexes) > most:
         return Refused("index-limit", f"table {entry.name!r} has {most} indexes, the most it can have")
+    if len(entry.indexes) > limits.LEGACY_INDEXES_PER_TABLE_MAX:
+        size_bytes = len(canonicalize(msgspec.to_builtins(entry.indexes)))
+        if size_bytes > limits.INDEXES_SIZE_BYTES_MAX:
+            detail = f"the index definitions of table {entry.name!r} would have {size_bytes} bytes"
+            return Refused("index-limit", f"{detail}, and the limit is {limits.INDEXES_SIZE_BYTES_MAX}")
     try:
         for index in entry.indexes:
             if index.created_seq == seq:

@@ -396,10 +396,12 @@ def test_holds_leave_room_for_the_other_rules_of_a_table(driver: Driver) -> None
     entry = TableEntry(
         "t" * NAME_LENGTH_MAX,
         "active",
-        indexes=(index,) * limits.INDEXES_PER_TABLE_MAX,
+        indexes=(index,) * limits.LEGACY_INDEXES_PER_TABLE_MAX,
         retention=Retention(limits.RETENTION_DAYS_MAX, limits.RETENTION_DAYS_MAX),
         approvals=Approvals(1 << 52, tuple(rules), Signed(signatures)),
     )
+    # A table with more indexes has smaller definitions.
+    assert len(canonicalize(msgspec.to_builtins(entry.indexes))) >= limits.INDEXES_SIZE_BYTES_MAX
     size_bytes = len(canonicalize(msgspec.to_builtins(entry)))
     holds = limits.HOLDS_PER_TABLE_MAX + limits.HOLDS_RESERVED
     assert size_bytes + holds * (limits.HOLD_SIZE_BYTES_MAX + 1) < limits.PAYLOAD_SIZE_BYTES_MAX

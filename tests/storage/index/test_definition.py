@@ -93,6 +93,19 @@ def test_a_table_has_a_limited_number_of_indexes(version: int, most: int) -> Non
     assert len(replica.view().indexes("cars")) == most
 
 
+def test_the_definitions_of_many_indexes_have_a_limited_size() -> None:
+    replica = Replica()
+    replica.apply(RequireVersion(STEPS_VERSION))
+    wide = "\N{MATHEMATICAL DOUBLE-STRUCK CAPITAL X}" * (limits.INDEX_FIELD_LENGTH_MAX - 3)
+    fields = [f'"{wide}{number}"' for number in range(limits.INDEX_FIELDS_MAX)]
+    *allowed, refused = replica.apply(*[replica.create_index(f"i{n}", *fields) for n in range(17)])
+    assert all(isinstance(each, Committed) for each in allowed)
+    assert isinstance(refused, Refused)
+    assert refused.reason == "index-limit"
+    outcomes = replica.apply(replica.drop_index("i0"), *[replica.create_index(each, each) for each in "ab"])
+    assert all(isinstance(each, Committed) for each in outcomes)
+
+
 @pytest.mark.parametrize("version", [COUNTERS_VERSION, STEPS_VERSION])
 def test_an_import_of_many_indexes_waits_for_all_nodes(version: int) -> None:
     source, target = Replica(), Replica()
