@@ -16,7 +16,7 @@ from typing import NamedTuple
 import pytest_stele
 from stele.client import BlockingClient
 from tests.commands import stele
-from tests.drivers.programs import environment_of, node_package, run
+from tests.drivers.programs import environment_of, node_package, ruby_script, run
 from tests.gateway.conftest import running_gateway
 from tests.required import lacking
 
@@ -54,6 +54,13 @@ APPLICATIONS = {
         lambda folder: (sys.executable, HERE / "django_contrib" / "main.py"),
         changed="django_site.name",
         varying=r"auth_user\.password|django_session\..*",
+    ),
+    "redmine": Application(
+        lambda folder: ruby_script(
+            HERE / "redmine" / "main.rb", "/usr/share/redmine", "redmine and redmine-pgsql"
+        ),
+        changed="issues.subject",
+        varying=r"users\.(hashed_password|salt)|tokens\..*",
     ),
     "django_ledger": Application(
         django_ledger,
