@@ -234,7 +234,8 @@ class Rows:
 
     def _default(self, table: TableInfo, field: Field) -> str:
         if (identity := field.notes.identity) is None:
-            return default_text(field, self._zone_name)
+            style = self.contents.settings.get("IntervalStyle", "postgres")
+            return field.plain_default and default_text(field, self._zone_name, style)
         schema = "" if "public" in self.contents.schemas else "public."
         sequence = quote_ident(sequence_name(table.name, field.name, table.sql)).replace("'", "''")
         return f"nextval('{schema}{sequence}'::regclass)" if identity.kind == "serial" else ""

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import lru_cache
 from typing import NamedTuple, cast
 
 from stele.query.errors import QueryError
-from stele.query.postgres import casts, syntax, text_forms, zones
+from stele.query.postgres import casts, interval_styles, syntax, text_forms, zones
 from stele.query.postgres.columns import constant, default_of, type_of
 from stele.query.postgres.expression_parser import ExpressionParser
 from stele.query.postgres.quoting import quote_ident
@@ -32,16 +33,20 @@ _KEYWORD_CALLS = ("current_", "local", "session_user", "user")
 """The beginnings of the functions that are written without parentheses."""
 _ARITHMETIC = {"+": 1, "-": 1, "*": 2}
 """The operators' precedence."""
+_DEFAULTS_CACHED = 4096
+"""A migration builds the catalogue again after each definition."""
 
 
-def default_text(field: Field, zone_name: str) -> str:
-    """A column's default in a session's time zone. It is empty if the default is null."""
+@lru_cache(_DEFAULTS_CACHED)
+def default_text(field: Field, zone_name: str, interval_style: str) -> str:
+    """A column's default under a session's settings. It is empty if the default is null."""
     try:
         default_of(field)
         operand = node = ExpressionParser(field.plain_default or "NULL").expression()
         while isinstance(operand, syntax.Cast):
             operand = operand.operand
-        return "" if operand == syntax.Constant(None) else _default(node, of_field(field).bare, zone_name)
+        with interval_styles.planning_in(interval_style):
+            return "" if operand == syntax.Constant(None) else _default(node, of_field(field).bare, zone_name)
     except QueryError:  # Operators and arguments keep their spelling, as does a text that came over HTTP.
         return field.plain_default
 
