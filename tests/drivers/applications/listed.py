@@ -34,10 +34,18 @@ class Application(NamedTuple):
     """A pattern for each `table.column` whose values differ between runs, besides times and UUIDs."""
 
 
+def pip_install(folder, *wanted):
+    run(sys.executable, "-m", "pip", "install", "--no-deps", "--no-compile", "--target", folder, *wanted)
+
+
+def mailman(folder):
+    pip_install(folder / "packages", "-r", HERE / "mailman" / "requirements.txt")
+    return "env", f"PYTHONPATH={folder / 'packages'}", sys.executable, HERE / "mailman" / "main.py"
+
+
 def django_ledger(folder):
-    install = sys.executable, "-m", "pip", "install", "--no-deps", "--only-binary=:all:", "--no-compile"
-    run(*install, "--target", folder / "new", "-r", HERE / "django_ledger" / "requirements.txt")
-    run(*install, "--target", folder / "old", "django-ledger==0.6.4")
+    pip_install(folder / "new", "-r", HERE / "django_ledger" / "requirements.txt")
+    pip_install(folder / "old", "django-ledger==0.6.4")
     return sys.executable, HERE / "django_ledger" / "main.py", folder
 
 
@@ -74,6 +82,7 @@ APPLICATIONS = {
         varying=r".*(_unix|_time|\.created|\.updated|size|sha1?|commit_id|merge_base)"
         r"|user\.(passwd|salt|rands)|(action|app_state|comment)\.content",
     ),
+    "mailman": Application(mailman, changed="mailinglist.description", varying=r"pended.*|workflowstate.*"),
     "vendure": Application(
         lambda folder: ("node", node_package(HERE / "vendure", folder) / "main.cjs"),
         changed="order.state",
