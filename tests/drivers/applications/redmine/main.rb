@@ -33,7 +33,10 @@ class Browser
     raise error if error
     return @session.response if wanted.include?(@session.status)
 
-    raise "#{verb} #{path}: #{@session.status} #{Nokogiri::HTML(@session.response.body).css('#errorExplanation').text}"
+    body = Nokogiri::HTML(@session.response.body)
+    raise "edit conflict" if body.at_css("div.conflict")
+
+    raise "#{verb} #{path}: #{@session.status} #{body.css('#errorExplanation').text}"
   end
 
   def page(path, **fields) = Nokogiri::HTML(request(:get, path, fields, [200]).body)
