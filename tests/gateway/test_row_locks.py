@@ -260,6 +260,13 @@ def test_a_commit_repeats_the_statements_that_another_kind_of_writer_has_overtak
     assert outcome(shop.a, "TABLE child") == [(1, 1)]
 
 
+def test_a_repeated_commit_checks_deferred_keys_again(shop):
+    shop.a.execute("BEGIN; SET CONSTRAINTS ALL DEFERRED; DELETE FROM t WHERE id = 2")
+    shop.b.execute("INSERT INTO child (t) VALUES (2)")
+    assert outcome(shop.a, "COMMIT") == "23503"
+    assert outcome(shop.a, "SELECT id FROM t WHERE id = 2") == [(2,)]
+
+
 def test_a_refresh_takes_no_further_numbers_and_sets_no_counter(shop):
     counter = "pg_get_serial_sequence('child', 'id')"
     shop.a.execute(f"BEGIN; SELECT nextval({counter}) FROM t WHERE id = 1")

@@ -49,6 +49,14 @@ def test_values_are_cast_or_refused(judged):
     )
 
 
+def test_a_conversion_that_only_changes_the_scale_is_stored(judged):
+    judged(
+        "CREATE TABLE t (id int PRIMARY KEY, c numeric)",
+        "INSERT INTO t VALUES (1, 1.5)",
+        *alter("ALTER c TYPE numeric USING round(c, 3)"),
+    )
+
+
 def test_defaults_and_initial_values_follow(judged):
     inserted = ["INSERT INTO t (id) SELECT max(id) + 1 FROM t", ROWS]
     judged(

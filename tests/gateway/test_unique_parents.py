@@ -100,6 +100,15 @@ def test_either_a_change_or_a_concurrent_child_fails(database, sql, change):
 
 
 @pytest.mark.usefixtures("child")
+def test_a_change_of_a_value_conflicts_with_a_new_key_to_it(database, sql):
+    with psycopg.connect(database.dsn) as other:
+        other.execute("UPDATE p SET code = 'new' WHERE id = 2")
+        sql("CREATE TABLE late (code text REFERENCES p (code))")
+        sql("INSERT INTO late VALUES ('b')")
+        assert outcome(other, "COMMIT")[0] == "40001"
+
+
+@pytest.mark.usefixtures("child")
 def test_other_writers_obey_the_key(sql, ledger):
     with pytest.raises(SteleError, match="references no document"):
         ledger.put("c", "2", {"id": 2, "code": "x"})
