@@ -356,7 +356,7 @@ class Transaction:
         self.script, self._edits, self.deferrals = other.script, other._edits, other.deferrals
         self.savepoints, self._writes, self._replaced = other.savepoints, other._writes, other._replaced
         self._statements, self._size_bytes = other._statements, other._size_bytes
-        self._table_ids = other._table_ids
+        self._table_ids, self.lost_values = other._table_ids, other.lost_values
         self._work_of_row |= other._work_of_row
 
     def restart(self, view: View, reads: ReadSet) -> None:

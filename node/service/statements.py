@@ -420,7 +420,8 @@ class Statements:
         refreshing = self._refreshing(sender, transaction)
 
         async def refresh() -> bool:
-            is_moved = await refreshing.refresh()
+            before_seq = transaction.read_seq
+            is_moved = await refreshing.refresh() and transaction.read_seq > before_seq
             if is_moved:
                 await KeyActions(self.writer, sender.principal, transaction).before_commit()
             return is_moved

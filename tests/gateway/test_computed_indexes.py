@@ -165,3 +165,12 @@ def test_not_valid_checks_the_rows_at_once(sql):
         sql(each)
     with pytest.raises(psycopg.errors.UndefinedObject):
         sql("ALTER TABLE t VALIDATE CONSTRAINT none")
+
+
+async def test_lower_of_a_documents_key_needs_no_index(database, stele_ledger):
+    await stele_ledger.create_table("raw")
+    await stele_ledger.put("raw", "Ab", {"x": 1})
+    with psycopg.connect(database.dsn) as connection:
+        assert connection.execute("SELECT key FROM raw WHERE lower(key) = 'ab'").fetchall() == [("Ab",)]
+        past = "SELECT h.metadata.id FROM history(raw) h WHERE upper(h.metadata.id) = 'AB'"
+        assert connection.execute(past).fetchall() == [("Ab",)]

@@ -2,6 +2,7 @@
 
 # ruff: noqa: S608
 
+import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from itertools import count
@@ -10,6 +11,8 @@ from random import Random
 import psycopg
 import pytest
 
+from node.service.statements import Statements
+from node.service.writer import Writer
 from stele.client import BlockingClient
 from stele.gateway.advisory_locks import RENEWAL_INTERVAL_S
 from stele.query.postgres.statement import plan
@@ -202,6 +205,46 @@ def test_a_deadlock_fails_one_transaction(shop, modes):
     assert outcome(shop.a, f"UPDATE t SET n = 7 WHERE id = {other}") == "40001"
     assert waiting.result(HANG_S) == "COMMIT"
     assert outcome(shop.a, f"ROLLBACK; UPDATE t SET n = 7 WHERE id = {other}") == "UPDATE 1"
+
+
+def test_a_refresh_checks_the_children_of_the_rows_that_it_now_deletes(shop):
+    shop.a.execute(
+        """CREATE TABLE c (code text REFERENCES t (code) DEFERRABLE INITIALLY DEFERRED);
+        CREATE TABLE chosen (t int); INSERT INTO c VALUES ('c'); INSERT INTO chosen VALUES (2)"""
+    )
+    shop.a.execute("BEGIN; DELETE FROM t WHERE id = (SELECT t FROM chosen)")
+    shop.b.execute("UPDATE chosen SET t = 3")
+    assert outcome(shop.a, "COMMIT") == "23503"
+
+
+def test_a_lone_write_that_a_proxy_repeats_while_it_commits_is_applied_once(shop, monkeypatch):
+    commit, copies = Statements.commit, []
+
+    async def repeated(self, *given):
+        if not copies:
+            copies.append(asyncio.ensure_future(commit(self, *given)))
+            await submitted.wait()
+            try:
+                return await commit(self, *given)
+            finally:  # The repetition has given up waiting for the first copy's lock.
+                resumed.set()
+        return await commit(self, *given)
+
+    submit, submitted, resumed = Writer._unless_abandoned, asyncio.Event(), asyncio.Event()
+
+    def slowly(self, *given):
+        async def later():
+            submitted.set()
+            await resumed.wait()
+            return await submit(self, *given)
+
+        return asyncio.ensure_future(later())
+
+    monkeypatch.setattr(Statements, "commit", repeated)
+    monkeypatch.setattr(Writer, "_unless_abandoned", slowly)
+    assert outcome(shop.a, ADD) == "UPDATE 1"
+    eventually(copies[0].done, "the first copy has ended")
+    assert outcome(shop.a, "SELECT n FROM t WHERE id = 1") == [(1,)]
 
 
 def test_an_idle_holder_loses_its_lock_and_no_update_is_lost(shop, monkeypatch):

@@ -12,8 +12,14 @@ from tests.waiting import HANG_S, eventually
 
 pytestmark = pytest.mark.system
 
-SHARED = ("ACCESS SHARE", "ROW SHARE", "ROW EXCLUSIVE", "SHARE")
-EXCLUSIVE = ("SHARE UPDATE EXCLUSIVE", "SHARE ROW EXCLUSIVE", "EXCLUSIVE", "ACCESS EXCLUSIVE")
+SHARED = ("ACCESS SHARE", "ROW SHARE", "SHARE")
+EXCLUSIVE = (
+    "SHARE UPDATE EXCLUSIVE",
+    "SHARE ROW EXCLUSIVE",
+    "ROW EXCLUSIVE",
+    "EXCLUSIVE",
+    "ACCESS EXCLUSIVE",
+)
 
 
 def is_free(connection, mode="ACCESS SHARE"):

@@ -278,9 +278,9 @@ class Executor:
                 _check_unchanged(
                     portal.statement, _columns((await self._transactions.describe(statement)).columns)
                 )
-            if (part := await transactions.run_alone(statement)) is not None:
-                portal.is_committed = True
-                return part
+            part = await transactions.run_alone(statement)
+            portal.is_committed = True
+            return part
         return await transactions.write(statement, is_insert=portal.statement.verb == "INSERT")
 
     def _batch(self, part: Part) -> Batch:

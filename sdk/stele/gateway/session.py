@@ -25,6 +25,7 @@ from stele.rules.keys import key_fields
 from stele.rules.labels import table_labelled
 from stele.wire.ledgers import TableInfo
 from stele.wire.locks import Lock, LockRequest, LockState
+from stele.wire.postgres import LOCK_NOT_AVAILABLE
 
 _PING_TIMEOUT_S = 2.0
 
@@ -64,7 +65,7 @@ class Session:
             async with asyncio.timeout(self.settings.duration_s("lock_timeout") if waits else None):
                 return await self.locks.acquire(lock, waits=waits, is_of_transaction=is_of_transaction)
         except TimeoutError:
-            raise Refusal("55P03", "canceling statement due to lock timeout") from None
+            raise Refusal(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout") from None
 
     def notify(self, severity: str, sqlstate: str, message: str) -> None:
         if severity not in _HIDDEN.get(self.settings["client_min_messages"], ()):

@@ -12,10 +12,17 @@ from stele.gateway.prepared import Batch, Row
 from stele.gateway.session import Command, Session
 from stele.gateway.words import Words
 from stele.wire.locks import Lock
+from stele.wire.postgres import LOCK_NOT_AVAILABLE
 
-_EXCLUSIVE = ("access exclusive", "exclusive", "share row exclusive", "share update exclusive")
-_SHARED = ("access share", "row exclusive", "row share", "share")
-"""The modes that do not conflict with themselves."""
+_EXCLUSIVE = (
+    "access exclusive",
+    "exclusive",
+    "row exclusive",
+    "share row exclusive",
+    "share update exclusive",
+)
+_SHARED = ("access share", "row share", "share")
+"""The modes that do not conflict with each other."""
 
 
 def lock_tables(words: Words) -> Command:
@@ -38,7 +45,7 @@ def lock_tables(words: Words) -> Command:
             # The keys of advisory locks are decimal numbers, so they differ from this one.
             key = "t" + hashlib.sha256((await session.table(label)).name.encode()).hexdigest()[:31]
             if not await session.lock(Lock(key, is_shared), waits=waits, is_of_transaction=True):
-                raise Refusal("55P03", f'could not obtain lock on relation "{label}"')
+                raise Refusal(LOCK_NOT_AVAILABLE, f'could not obtain lock on relation "{label}"')
         return Batch(tag="LOCK TABLE")
 
     return Command(run)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
 
@@ -16,6 +17,7 @@ from stele.client.queries.postgres import (
     Statement,
     sqlstate_of,
 )
+from stele.client.session import idempotency_key_of
 from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.gateway.advisory_locks import AdvisoryLocks
 from stele.gateway.cancellation import Cancellation
@@ -26,12 +28,12 @@ from stele.gateway.savepoints import Savepoint, Savepoints, too_many_savepoints
 from stele.gateway.settings import COMMIT_IN_PARTS, OF_TRANSACTION, Settings
 from stele.query.syntax.tokens import DEFINING, first_word
 from stele.wire.ledgers import TableInfo
-from stele.wire.postgres import LOCK_NOT_AVAILABLE, Description, Waits
+from stele.wire.postgres import LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE, Description, Waits
 
 NO_TRANSACTION = "25P01"
 IN_TRANSACTION = "25001"
-ALONE_WAIT_S_MAX = 0.5
-"""How long a write waits for a row outside a transaction, where nothing can interrupt it."""
+ALONE_WAITS_S = (0.5, 1.0, 2.0, 4.0, 12.0)
+"""The waits of a write outside a transaction for its rows. It can be cancelled only between them."""
 
 _NOW_US = Statement("SELECT (extract(epoch FROM now()) * 1000000)::bigint")
 
@@ -71,13 +73,11 @@ class Transactions:
         """Whether the open ledger transaction may have definitions, which only it can show."""
         self._tables: list[TableInfo] | None = None
         """Its tables, until its next definition or rollback to a savepoint."""
-        self._is_alone = False
+        self._alone_wait_s: float | None = None
         statements.waits = self._waits
 
     def _waits(self) -> Waits:
-        timeout_s = self._settings.duration_s("lock_timeout")
-        if self._is_alone:
-            timeout_s = min(timeout_s or ALONE_WAIT_S_MAX, ALONE_WAIT_S_MAX)
+        timeout_s = self._alone_wait_s or self._settings.duration_s("lock_timeout")
         return Waits(timeout_s, self._settings.keeps_snapshot)
 
     @property
@@ -198,19 +198,24 @@ class Transactions:
         source = self.of_ledger() if self.has_defined else self._statements
         return await source.describe(text, parameter_types, time_zone=time_zone)
 
-    async def run_alone(self, write: Statement) -> Part | None:
-        """Commit a statement as a transaction of its own. None if it must wait in an open transaction."""
-        self._is_alone = True
-        try:
-            with self._cancellation.committing(is_last=True):
-                [part] = [each async for each in self._statements.run(write)]
-        except SteleError as error:
-            if sqlstate_of(error) != LOCK_NOT_AVAILABLE:
-                raise
-            return None
-        finally:
-            self._is_alone = False
-        return part
+    async def run_alone(self, write: Statement) -> Part:
+        """Commit a statement as a transaction of its own."""
+        # All attempts have one key, because a proxy may have repeated a request, which then waits for itself.
+        key, left_s = idempotency_key_of(None), self._settings.duration_s("lock_timeout") or math.inf
+        for wait_s in ALONE_WAITS_S:
+            self._alone_wait_s = min(wait_s, left_s)
+            try:
+                with self._cancellation.committing(is_last=True):
+                    [part] = [each async for each in self._statements.run(write, idempotency_key=key)]
+            except SteleError as error:
+                if sqlstate_of(error) != LOCK_NOT_AVAILABLE or (left_s := left_s - wait_s) <= 0:
+                    raise
+            else:
+                return part
+            finally:
+                self._alone_wait_s = None
+            await asyncio.sleep(0)  # A cancellation takes effect here.
+        raise Refusal(SERIALIZATION_FAILURE, "a row stayed locked for too long: run the transaction again")
 
     async def lock(self, query: Statement) -> AsyncGenerator[Part, None]:
         """Run a query that locks rows, so that a rollback to a savepoint releases them."""

@@ -178,7 +178,7 @@ class PostgresStatements:
         return await self._session.fetch(request, Description)
 
     async def run(
-        self, statement: Statement, *, timeout_s: float | None = None
+        self, statement: Statement, *, timeout_s: float | None = None, idempotency_key: str | None = None
     ) -> AsyncGenerator[Part, None]:
         """Run a statement as a transaction of its own, and yield at least one part of its result.
 
@@ -188,7 +188,7 @@ class PostgresStatements:
         """
         path, body = f"{self._session.path}/query", encode_json(self.members_of(statement))
         if statement.writes:
-            yield await self._write(statement, path, body, timeout_s)
+            yield await self._write(statement, path, body, timeout_s, idempotency_key)
             return
         async with aclosing(_streamed(self._session, path, body, timeout_s, repeat=True)) as parts:
             async for part in parts:
@@ -207,10 +207,12 @@ class PostgresStatements:
         )
         return (await self._session.fetch(request, TextRows)).erased or 0
 
-    async def _write(self, statement: Statement, path: str, body: bytes, timeout_s: float | None) -> Part:
+    async def _write(
+        self, statement: Statement, path: str, body: bytes, timeout_s: float | None, key: str | None
+    ) -> Part:
         _check_unsigned(self._session)
         defines = first_word(statement.text) in DEFINING  # A repeated DROP could drop a new table.
-        key = None if defines else idempotency_key_of(None)
+        key = None if defines else key or idempotency_key_of(None)
         request = Request(
             "POST",
             path,

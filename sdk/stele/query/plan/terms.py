@@ -247,7 +247,8 @@ class Terms:
         """The computed field for PostgreSQL's lower() or upper() of a column."""
         if isinstance(node, Call) and node.function in ("lower(text) text", "upper(text) text"):
             found = self.field(node.arguments[0], scope)
-            return found and FieldPath(computed_path(node.function.partition("(")[0], found.names))
+            if found is not None and found.names:  # A document's key has no names.
+                return FieldPath(computed_path(node.function.partition("(")[0], found.names))
         return None
 
     def _comparison(self, operator: str, left: Node, right: Node, scope: Scope) -> Iterator[Term]:

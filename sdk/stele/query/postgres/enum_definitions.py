@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from stele.query.postgres.enums import ENUM_OIDS, enums_in, known, oid_of
 from stele.query.postgres.identity_parser import SERIALS
+from stele.query.postgres.long_names import NAME_SIZE_BYTES_MAX
 from stele.query.postgres.relations import Tables
 from stele.query.postgres.schema_steps import ChangeTypes, Redeclare, Step
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, LIMIT_EXCEEDED, NOT_SUPPORTED, Invalid
@@ -25,7 +26,6 @@ from stele.rules.declaration import Enum
 from stele.rules.labels import table_labelled
 from stele.rules.sql import TYPES_TABLE, Sql
 
-LABEL_SIZE_BYTES_MAX = 63
 LABELS_MAX = 10_000
 """The limit for all types of a ledger together, in which each type counts as one more label."""
 
@@ -88,8 +88,8 @@ def drop_types(reader: TokenReader, tables: Tables) -> list[Step]:
 def _label(reader: TokenReader) -> str:
     if reader.token.kind != "text":
         raise reader.wrong()
-    if len(reader.token.value.encode()) > LABEL_SIZE_BYTES_MAX:
-        raise reader.error("42602", f"the label of an enum has at most {LABEL_SIZE_BYTES_MAX} bytes")
+    if len(reader.token.value.encode()) > NAME_SIZE_BYTES_MAX:
+        raise reader.error("42602", f"the label of an enum has at most {NAME_SIZE_BYTES_MAX} bytes")
     return reader.advance().value
 
 

@@ -25,7 +25,7 @@ def with_names_cut(
 ) -> list[Token]:
     """Cut the long names of a statement. `known` returns the names of all tables, columns and constraints.
 
-    Stele's other interfaces allow longer names, so a known name stays whole. An alias stays whole too.
+    Stele's other interfaces allow longer names, so a known name stays whole.
     """
     long = {
         each.value

@@ -8,11 +8,9 @@ from typing import Any
 
 from stele.query.postgres import syntax
 from stele.query.postgres.expression_parser import ExpressionParser
+from stele.query.postgres.long_names import cut
 from stele.query.postgres.syntax import Alias, Identifier, Node, Query, Target
 from stele.query.values.names import words
-
-LABEL_SIZE_BYTES_MAX = 63
-"""Select-list aliases are truncated here, as in PostgreSQL. Table and column names may be longer."""
 
 _NEED_AS = words(
     "ARRAY AS CHAR CHARACTER CREATE DAY EXCEPT FETCH FILTER FOR FROM GRANT GROUP HAVING HOUR INTERSECT INTO "
@@ -108,7 +106,7 @@ class QueryParser(ExpressionParser):
         has_name = self.take("AS") or (
             self.token.kind in ("name", "quoted") and self.token.word not in _NEED_AS
         )
-        name = self.label().text.encode()[:LABEL_SIZE_BYTES_MAX].decode(errors="ignore") if has_name else None
+        name = cut(self.label().text) if has_name else None
         return Target(expression, name, at=at)
 
     def _group(self) -> tuple[Node, ...]:
