@@ -1,7 +1,8 @@
 """Locks on rows, for which the gateway's transactions wait as they would in PostgreSQL.
 
-A lock only avoids conflicts: every commit is still checked, and other writers ignore the locks. So a
-transaction may lose a lock at any time. Unlike a turn (turns.py), a lock needs no earlier conflict.
+Every commit is still checked, and other writers ignore the locks. So a transaction may lose the lock of a
+write. It keeps one of FOR UPDATE, which may guard work outside the ledger. Unlike a turn (turns.py), a lock
+needs no earlier conflict.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from dataclasses import dataclass, field
 from node.problems import Problem
 
 HOLD_S_MAX = 10.0
-"""How long the next in line waits for one holder before it takes the lock away."""
+"""How long the next in line waits for one holder before it takes the lock of a write away."""
 
 LOCKS_PER_TRANSACTION_MAX = 1_000
 """A transaction does not lock or wait for further rows."""
@@ -29,6 +30,7 @@ class _Claim:
     lines: Lines
     row: Hashable
     is_shared: bool
+    is_kept: bool
     ended: asyncio.Event = field(default_factory=asyncio.Event)
 
     def blockers(self) -> list[_Claim]:
@@ -54,16 +56,21 @@ class RowLocks:
         """The number of claims at each savepoint."""
         self._has_ended = False
 
-    async def take(self, lines: Lines, row: Hashable, *, is_shared: bool, may_wait: bool) -> bool:
+    async def take(
+        self, lines: Lines, row: Hashable, *, is_shared: bool, may_wait: bool, is_kept: bool
+    ) -> bool:
         """Wait for a row, and return whether the lock is new. The caller limits the time.
 
+        With `is_kept`, no waiter takes the lock away.
         Raises Problem, and TimeoutError unless it `may_wait`. The caller must then release the claim.
         """
         own = [each for each in lines.get(row, ()) if each.owner is self]
+        for each in own:
+            each.is_kept |= is_kept
         is_held = any(is_shared or not each.is_shared for each in own)
         if is_held or self._has_ended or len(self.claims) >= LOCKS_PER_TRANSACTION_MAX:
             return False
-        claim, line = _Claim(self, lines, row, is_shared), lines.setdefault(row, [])
+        claim, line = _Claim(self, lines, row, is_shared, is_kept), lines.setdefault(row, [])
         # A holder of a shared lock goes before those who wait for it.
         line.insert(sum(not each.blockers() for each in line) if own else len(line), claim)
         self.claims.append(claim)
@@ -79,7 +86,7 @@ class RowLocks:
             with suppress(TimeoutError):
                 async with asyncio.timeout(HOLD_S_MAX):
                     await nearest.ended.wait()
-            if is_holder:
+            if is_holder and not nearest.is_kept:
                 nearest.end()
         return True
 

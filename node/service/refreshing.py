@@ -153,7 +153,7 @@ class Refreshing:
         wait_s_max = min(waits.timeout_s or WAIT_S_MAX, WAIT_S_MAX)
         if not (found.locks or found.writes or sessions.turns):
             return False
-        take = partial(transaction.locks.take, sessions.locked_rows)
+        take = partial(transaction.locks.take, sessions.locked_rows, is_kept=bool(found.locks))
         async with self.sender.unless_gone():
             try:
                 async with asyncio.timeout(self._began_s + wait_s_max - monotonic()) as timeout:

@@ -235,3 +235,11 @@ def test_sqlalchemy_creates_reflects_and_drops(database):
         table.metadata.drop_all(connection)
         assert sqlalchemy.inspect(connection).get_enums() == []
     engine.dispose()
+
+
+def test_the_table_of_types_cannot_be_dropped(database):
+    with psycopg.connect(database.dsn, autocommit=True) as connection:
+        connection.execute("CREATE TYPE unused AS ENUM ('a')")
+        with pytest.raises(psycopg.errors.DependentObjectsStillExist):
+            connection.execute("DROP TABLE _stele_types CASCADE")
+        assert connection.execute("SELECT 'a'::unused::text").fetchall() == [("a",)]

@@ -247,11 +247,20 @@ def test_a_lone_write_that_a_proxy_repeats_while_it_commits_is_applied_once(shop
     assert outcome(shop.a, "SELECT n FROM t WHERE id = 1") == [(1,)]
 
 
-def test_an_idle_holder_loses_its_lock_and_no_update_is_lost(shop, monkeypatch):
+@pytest.mark.parametrize("held", [LOCK, f"{ADD}; {LOCK}"])
+def test_an_idle_holder_keeps_a_lock_that_it_has_asked_for(shop, monkeypatch, held):
+    monkeypatch.setattr("node.ledger.row_locks.HOLD_S_MAX", 0.01)
+    shop.a.execute(f"BEGIN; {held}")
+    shop.b.execute("SET lock_timeout = 200")
+    assert outcome(shop.b, LOCK) == "55P03"
+
+
+def test_an_idle_writer_loses_its_lock_and_no_update_is_lost(shop, monkeypatch):
     monkeypatch.setattr("node.ledger.row_locks.HOLD_S_MAX", 0.05)
-    shop.a.execute(f"BEGIN; {LOCK}")
+    shop.a.execute(f"BEGIN; {ADD}")
     assert outcome(shop.b, ADD) == "UPDATE 1"
-    assert outcome(shop.a, "UPDATE t SET n = 1 WHERE id = 1") == "40001"
+    assert outcome(shop.a, "COMMIT") == "COMMIT"
+    assert outcome(shop.a, "SELECT n FROM t WHERE id = 1") == [(2,)]
 
 
 @pytest.mark.extended
@@ -290,6 +299,15 @@ def test_a_wait_has_a_bound(shop, monkeypatch):
     assert outcome(shop.b, LOCK) == "40001"
     shop.a.execute("COMMIT")
     assert outcome(shop.b, LOCK) == [(0,)]
+
+
+@pytest.mark.extended
+def test_the_wait_of_a_lone_write_has_a_bound(shop):
+    shop.a.execute(f"BEGIN; {LOCK}")
+    assert outcome(shop.b, ADD) == "40001"
+    shop.a.execute("COMMIT")
+    assert outcome(shop.b, ADD) == "UPDATE 1"
+    assert outcome(shop.a, LOCK) == [(1,)]
 
 
 def test_a_commit_repeats_the_statements_that_another_kind_of_writer_has_overtaken(shop):

@@ -40,7 +40,7 @@ from stele.rules.declaration import Field, quoted
 from stele.rules.differences import column_warnings, comparable, ignored
 from stele.rules.field_notes import Identity
 from stele.rules.labels import columns_by_label, free_name, table_labelled, with_names
-from stele.rules.sql import Action, Sql
+from stele.rules.sql import TYPES_TABLE, Action, Sql
 from stele.rules.sql_fields import split_sql_types
 from stele.rules.table import TableEntry
 
@@ -92,6 +92,8 @@ class DefinitionParser(IdentityParser):
         if self.take("COMMENT"):
             return comment(self, self._tables), "COMMENT"
         verb = self.need("CREATE", "ALTER", "DROP").word
+        if verb == "CREATE" and self.take_all("OR", "REPLACE"):
+            raise self.unsupported(f"CREATE OR REPLACE {self.token.word[:60]}", 0)
         is_unique = verb == "CREATE" and self.take("UNIQUE") is not None
         tag = f"{verb} {(self.need('INDEX') if is_unique else self.advance()).word}"
         parsers: dict[str, Callable[[], list[Step]]] = {
@@ -350,6 +352,8 @@ class DefinitionParser(IdentityParser):
         found = [
             table_named(self._tables, each).name for each in names if self._found(each) or not is_optional
         ]
+        if TYPES_TABLE in found:
+            raise self.error("2BP01", f"table {TYPES_TABLE} holds the ledger's enums", 0)
         return drop_tables(self._tables, found, is_optional=is_optional, cascades=cascades)
 
     def _cascades(self) -> bool:
