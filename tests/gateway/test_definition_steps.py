@@ -8,6 +8,7 @@ from node.upkeep import quotas
 from stele.client import BlockingClient
 from stele.format.note import SigningKey
 from stele.format.signed_write import ApprovalRule
+from storage.limits import INDEXES_PER_TABLE_MAX
 from tests.node.conftest import node  # noqa: F401
 
 pytestmark = pytest.mark.system
@@ -25,7 +26,12 @@ def uniques(count):
 
 def test_every_step_is_checked_before_the_first(connection, stele_blocking_ledger):
     ledger = stele_blocking_ledger
-    for table in ("a (n int)", "held (n int)", "approved (n int)", f"t ({uniques(15)})"):
+    for table in (
+        "a (n int)",
+        "held (n int)",
+        "approved (n int)",
+        f"t ({uniques(INDEXES_PER_TABLE_MAX - 1)})",
+    ):
         connection.execute(f"CREATE TABLE {table}")
     hold = ledger.place_hold("held", reason="case")
     approver = SigningKey("ann", Ed25519PrivateKey.generate()).verifier_key()
@@ -35,7 +41,7 @@ def test_every_step_is_checked_before_the_first(connection, stele_blocking_ledge
         ("DROP TABLE a, held", "42501"),
         ("DROP TABLE a, approved", "42501"),
         ("ALTER TABLE t ADD email text UNIQUE, ADD phone text UNIQUE", "54000"),
-        (f"CREATE TABLE u ({uniques(17)})", "54000"),
+        (f"CREATE TABLE u ({uniques(INDEXES_PER_TABLE_MAX + 1)})", "54000"),
     ):
         with pytest.raises(psycopg.Error) as raised:
             connection.execute(statement)
