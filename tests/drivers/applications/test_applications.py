@@ -14,11 +14,11 @@ from tests.postgres_server import postgres, postgres_server  # noqa: F401
 
 pytestmark = [pytest.mark.extended, pytest.mark.timeout(900)]
 
-MARKS = {"gitea": pytest.mark.slow}
+MARKS = {"gitea": pytest.mark.slow, "mailman": pytest.mark.slow}
 CATALOGUE = (
     """SELECT table_name, column_name, data_type, character_maximum_length, is_nullable
     FROM information_schema.columns WHERE table_schema = 'public'""",
-    # A check's text has fewer parentheses than in PostgreSQL.
+    # A check is printed from its meaning, so PostgreSQL may spell it otherwise.
     """SELECT conname, CASE WHEN contype <> 'c' THEN pg_get_constraintdef(oid) END
     FROM pg_constraint WHERE connamespace = 'public'::regnamespace""",
     "SELECT tablename, indexname FROM pg_indexes WHERE schemaname = 'public'",
