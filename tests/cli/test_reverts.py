@@ -58,8 +58,8 @@ def test_other_writes_stay_also_if_they_race(stele, books, monkeypatch):
     write(books, much_later={"n": 2}, deleted_again=None)
     second, undo_of = write(books, between=None), reverts._undo_of
 
-    def racing(ledger, table, key, versions):
-        planned = undo_of(ledger, table, key, versions)
+    def racing(ledger, table, omitted, key, versions):
+        planned = undo_of(ledger, table, omitted, key, versions)
         if key == "racing":
             write(books, racing={"n": 1})
             write(books, racing=None)

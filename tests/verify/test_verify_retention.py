@@ -13,7 +13,7 @@ from stele.format.times import format_time
 from stele.journal.spilled_store import spilled_store
 from stele.report.findings import Period, examine
 from stele.verify.chain import Chain
-from stele.verify.corrections import EndedRetentions
+from stele.verify.ended_retentions import EndedRetentions
 from stele.verify.errors import BrokenChain, Unapproved
 from stele.verify.export import verify_export
 from stele.verify.history import CATALOGUE

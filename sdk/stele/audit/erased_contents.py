@@ -19,7 +19,7 @@ from msgspec import UNSET, Raw, UnsetType
 from stele.audit.journal_copy import JournalCopy, Overwrite
 from stele.client.times import is_future
 from stele.verify import shape
-from stele.verify.erasures import is_named
+from stele.verify.erased_versions import is_named
 from stele.verify.history import History
 from stele.verify.store import Map, Store
 

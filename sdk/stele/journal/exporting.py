@@ -35,7 +35,7 @@ from stele.format.wording import plural
 from stele.journal.former_export import FormerExport
 from stele.load.sources import opened
 from stele.verify import shape
-from stele.verify.erasures import is_named
+from stele.verify.erased_versions import is_named
 
 _EXPORT_MODE = 0o600
 """The file mode of an export: owner only, because other users must not read its contents."""

@@ -8,9 +8,10 @@ note parsing. Every failure raises a `VerificationError`.
 # - Foundations: merkle, state_map, note, checkpoint, origin, evidence, *shape, newer, errors, limits.
 # - Trust: policy, key_history, succession, former_keys, witness, timestamp*.
 # - Single facts: document, entry, attachment, authors, approvals, index_range, answer*, statement_proof.
+#   erased_versions checks what an erasure names.
 # - Files: receipt, tlog_proof, erasure_list, disclosure.
 # - Whole journals: export and chain, with history, contents, catalogue, approval_history, erasures,
-#   lifetimes, corrections, withheld, replaced_puts, index_roots and index_replay.
+#   lifetimes, corrections, withheld, replaced_puts, ended_retentions, index_roots and index_replay.
 #   saved_chain and store keep their state.
 
 from typing import TYPE_CHECKING

@@ -20,7 +20,7 @@ from stele.rules.writes import check_revision, check_write, restricts_revisions,
 from stele.verify import shape
 from stele.verify.approvals import RequiredSigners, signers_of_leaf
 from stele.verify.catalogue import CATALOGUE, parse_table, rules_checked
-from stele.verify.corrections import EndedRetentions
+from stele.verify.ended_retentions import EndedRetentions
 from stele.verify.errors import BrokenChain, Incomplete, Malformed
 
 if TYPE_CHECKING:

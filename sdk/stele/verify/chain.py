@@ -17,7 +17,8 @@ from stele.verify import shape
 from stele.verify.approval_history import ApprovalHistory
 from stele.verify.approvals import RequiredSigners, signers_of_erasure
 from stele.verify.contents import Reread, current_contents, opened
-from stele.verify.corrections import Corrections, EndedRetentions, after, named_corrections
+from stele.verify.corrections import Corrections, after, named_corrections
+from stele.verify.ended_retentions import EndedRetentions
 from stele.verify.erasures import Erasures
 from stele.verify.errors import BrokenChain, Malformed, Mismatch, VerificationError
 from stele.verify.history import CATALOGUE, History

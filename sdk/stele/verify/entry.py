@@ -14,7 +14,7 @@ from stele.format.errors import CanonicalError
 from stele.format.names import table_name
 from stele.verify import shape
 from stele.verify.approvals import signers_of_leaf
-from stele.verify.erasures import is_named
+from stele.verify.erased_versions import is_named
 from stele.verify.errors import BrokenChain, Incomplete, InvalidProof, Malformed, Mismatch
 from stele.verify.evidence import Evidence, check_previous
 from stele.verify.merkle import leaf_hash

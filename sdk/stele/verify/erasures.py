@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from msgspec import UNSET
 
 from stele.verify import shape
+from stele.verify.erased_versions import check_named
 from stele.verify.errors import BrokenChain, Malformed, Mismatch
 from stele.verify.store import Map, Store
 
@@ -103,17 +104,3 @@ def _check_ranges(erasure: shape.Erasure, seq: int) -> None:
         before = last
     if not erasure.versions or not erasure.reason:
         raise Malformed(f"block {seq}: an erasure without versions or reason")
-
-
-def is_named(erasure: shape.Erasure, table: str, key: str, version: int) -> bool:
-    named = any(first <= version <= last for first, last in erasure.versions)
-    return named and (erasure.table, erasure.key) == (table, key)
-
-
-def check_named(erasure: shape.Erasure, table: str, key: str, version: int, seq: int) -> None:
-    if not is_named(erasure, table, key, version):
-        raise Mismatch(
-            f"block {seq}: what it erased",
-            expected=f"version {version} of {key!r} in {table}",
-            found=f"{erasure.versions} of {erasure.key!r} in {erasure.table}",
-        )

@@ -10,7 +10,7 @@ from stele.verify import shape
 from stele.verify.approvals import signers_of_erasure
 from stele.verify.checkpoint import Checkpoint
 from stele.verify.corrections import Corrections, named_corrections, was_committed_by
-from stele.verify.erasures import check_named
+from stele.verify.erased_versions import check_named
 from stele.verify.errors import BrokenChain, Incomplete, Malformed, Mismatch
 from stele.verify.merkle import leaf_hash, verify_inclusion
 from stele.verify.proof_shape import Place, Seal, ShownErasure

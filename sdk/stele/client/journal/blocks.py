@@ -25,7 +25,7 @@ from stele.common.text import restored
 from stele.format.canonical import canonicalize
 from stele.verify.chain import Chain
 from stele.verify.checkpoint import parse_checkpoint_text
-from stele.verify.erasures import is_named
+from stele.verify.erased_versions import is_named
 from stele.verify.errors import UnknownForm, VerificationError
 from stele.verify.merkle import leaf_hash
 from stele.verify.note import open_note, split_note
