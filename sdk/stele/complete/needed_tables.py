@@ -44,7 +44,7 @@ def needed_tables(statement: str, tables: Collection[str]) -> list[str]:
     named = {each.text for each in names.values()}.intersection(tables)
     inexact = [each for each in names.values() if each.text not in named]
     named |= {table for table in tables if any(each.matches(table) for each in inexact)}
-    check_unambiguous(plan(statement, named, is_draft=True).collection_tables, needed)
+    check_unambiguous(plan(statement, named, is_draft=True, rewrites=frozenset()).collection_tables, needed)
     return needed
 
 
@@ -57,7 +57,7 @@ def resolving_tables(statement: str, tables: Collection[str]) -> list[str]:
     needed: list[str] = []
     while True:
         try:
-            plan(statement, needed, is_draft=True)
+            plan(statement, needed, is_draft=True, rewrites=frozenset())
         except QueryInvalid as error:
             name = names.get(error.at)
             same = [] if name is None else [each for each in tables if name.matches(each)]

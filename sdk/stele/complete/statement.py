@@ -37,7 +37,8 @@ def outline_of(text: str) -> Outline:
     """Find a query's tables from its text alone. Raises Invalid and QueryError."""
     names = {each.text for each in provable_names(text)}
     tables = resolving_tables(text, names)
-    is_by_keys = all(each.access.fields for each in plan(text, tables, is_draft=True).readings)
+    draft = plan(text, tables, is_draft=True, rewrites=frozenset())
+    is_by_keys = all(each.access.fields for each in draft.readings)
     try:
         needed_tables(text, names)
     except QueryInvalid:
@@ -64,7 +65,14 @@ class Statement:
             name: [each for each in entry.indexes if each.provable and (name, each.name) not in unusable]
             for name, entry in self.entries.items()
         }
-        self._plan = partial(plan, text, strict=strict, permissive=permissive, uses_v1_rules=uses_v1_rules)
+        self._plan = partial(
+            plan,
+            text,
+            strict=strict,
+            permissive=permissive,
+            uses_v1_rules=uses_v1_rules,
+            rewrites=frozenset(),
+        )
         self.plan = self._planned(self.indexes)
         readings = self.plan.readings
         self.in_key_order = {each.table for each in readings if each.access.order and not each.access.index}

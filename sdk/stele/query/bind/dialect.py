@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
+from enum import Enum, auto
 
 from stele.query.syntax.expressions import JSON_LITERALS
 from stele.query.values.decimals import digits_of
@@ -13,6 +14,31 @@ from stele.query.values.model import Binary, Literals, Value, stored
 from stele.query.values.operators import BINARY, OF_JSON
 from stele.query.values.order import Key, alike, order_key, sort_key
 from stele.query.values.wrong_types import Members, check_one_type, numeric, typed
+
+
+class Rewrite(Enum):
+    """A way in which the planner may read less than a statement's text says (stele.query.plan.rewrites)."""
+
+    EARLY_STOP = auto()
+    MERGED_SUBQUERY = auto()
+    PUSHED_CONDITIONS = auto()
+    PUSHED_LIMIT = auto()
+
+    INCREMENTAL_SORT = auto()
+    INDEX_ENDS = auto()
+    COUNTED_CHOICE = auto()
+
+    INNER_JOIN = auto()
+    JOIN_ORDER = auto()
+    SEMI_JOIN = auto()
+    LIMIT_BEFORE_JOIN = auto()
+    GROUPED_PAGE = auto()
+
+    TUPLE_SET = auto()
+    HISTORY_RANGE = auto()
+
+
+REWRITES = frozenset(Rewrite)
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,6 +100,9 @@ class Dialect:
     flattens_counts: bool = False
     """COUNT(*) over a plain subquery counts its source. PartiQL's receipts and warnings need the rows."""
 
+    rewrites: frozenset[Rewrite] = frozenset()
+    """Empty for a statement with a receipt, which holds only the ranges that the plain plan reads."""
+
     # Errors and warnings.
 
     reports_mistakes: bool = True
@@ -111,6 +140,7 @@ class Dialect:
         permissive: bool = False,
         writes: bool = False,
         uses_v1_rules: bool = False,
+        rewrites: frozenset[Rewrite] = frozenset(),
     ) -> Dialect:
         """Choose the dialect of a statement.
 
@@ -126,6 +156,7 @@ class Dialect:
             refuses_wrong_types=is_guarded or not (permissive or literals.are_exact),
             refuses_missing=strict,
             uses_v1_rules=uses_v1_rules,
+            rewrites=frozenset() if literals.are_exact else rewrites,
         )
 
     def stored(self, value: Value) -> Value:

@@ -11,7 +11,7 @@ from msgspec import structs
 
 from stele.format.wording import plural
 from stele.query.bind.binder import Binder
-from stele.query.bind.dialect import Dialect
+from stele.query.bind.dialect import REWRITES, Dialect, Rewrite
 from stele.query.bind.mistakes import Mistakes
 from stele.query.bind.scope import Scope
 from stele.query.bind.statement import bind
@@ -167,12 +167,14 @@ def plan(
     declarations: Mapping[str, Declaration | None] | None = None,
     is_draft: bool = False,
     uses_v1_rules: bool = False,
+    rewrites: frozenset[Rewrite] = REWRITES,
 ) -> Plan:
     """Compile a statement. Raises QueryInvalid.
 
     The statement may read only `tables`, and change only `writable` (default: all). `dropped` tables can be
     read as of the past. `literals` defines how literals are read (default: as JSON). With `strict`, a missing
-    field is an error. `permissive` has the effect of the hint in the text. `uses_v1_rules` is as in Dialect.
+    field is an error. `permissive` has the effect of the hint in the text. `uses_v1_rules` and `rewrites` are
+    as in Dialect.
 
     `indexes` and `declarations` (schemas) are keyed by table name. Historical schemas use the names that
     `past_sources` returns. Set `is_draft` if the schemas are not known yet; such a plan cannot run.
@@ -182,7 +184,7 @@ def plan(
     statement = tree.statement if isinstance(tree, Explain) else tree
     writes = isinstance(statement, (Insert, Update, Delete))
     rules = partial(Dialect.of, literals, strict=strict, permissive=permissive or is_permissive(text))
-    dialect = rules(writes=writes, uses_v1_rules=uses_v1_rules)
+    dialect = rules(writes=writes, uses_v1_rules=uses_v1_rules, rewrites=rewrites)
     declared = _declared(statement, scope, past_tables, declarations or {})
     binder = Binder(
         text, dialect, frozenset(writable or ()).difference(scope.tables), declared, is_draft=is_draft

@@ -13,7 +13,7 @@ from typing import NamedTuple, cast
 
 from stele.format.limits import TRANSACTION_ROWS_ASSURED
 from stele.query.bind.binder import Binder
-from stele.query.bind.dialect import POSTGRES
+from stele.query.bind.dialect import POSTGRES, REWRITES, Rewrite
 from stele.query.bind.scope import Scope as EngineScope
 from stele.query.execute.run import Row, Run, RunContext
 from stele.query.plan.changes import Change, ChangeCompiler
@@ -116,6 +116,7 @@ def plan(
     time_zone: str = "UTC",
     interval_style: str = "postgres",
     former: Mapping[str, TableEntry | None] | None = None,
+    rewrites: frozenset[Rewrite] = REWRITES,
 ) -> PostgresPlan:
     """Plan a statement in PostgreSQL's dialect.
 
@@ -124,7 +125,7 @@ def plan(
     known = _knowing_enums(tables, former or {})
     with zones.planning_in(time_zone), interval_styles.planning_in(interval_style), known:
         analyzer = QueryAnalyzer(text, parameter_types, tables, former or {})
-        return _plan(analyzer, {each.name: each.readable_indexes for each in tables})
+        return _plan(analyzer, {each.name: each.readable_indexes for each in tables}, rewrites)
 
 
 def _knowing_enums(
@@ -136,7 +137,9 @@ def _knowing_enums(
     return enums.knowing(present + enums.enums_in([each.sql or NO_SQL for each in others if each]))
 
 
-def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> PostgresPlan:
+def _plan(
+    analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]], rewrites: frozenset[Rewrite]
+) -> PostgresPlan:
     text, tables, writable = analyzer.text, analyzer.tables, analyzer.writable
     parser = _parser(text)
     parser.tokens = with_names_cut(parser.tokens, partial(all_names, analyzer.schemas.values()))
@@ -152,7 +155,7 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
         volatile.check_calls(query, [*nodes_of(query)])
     if not isinstance(query, syntax.Query):
         node, columns = conversion(analyzer, query) or write(analyzer, query)
-        planner = _planner(analyzer, indexes)
+        planner = _planner(analyzer, indexes, rewrites)
         changes = ChangeCompiler(planner.sources, writable).compile(
             cast("tree.Insert | tree.Update | tree.Delete", node),
             EngineScope((*tables, *analyzer.past_tables)),
@@ -161,7 +164,7 @@ def _plan(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> Po
     else:
         analyzer.locking = query if query.locked else None
         node, columns = analyzer.query(query, Scope())
-        planner = _planner(analyzer, indexes)
+        planner = _planner(analyzer, indexes, rewrites)
         found = planner.statement(
             cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
         )
@@ -292,11 +295,15 @@ def _no_rows(row: Row) -> Value:
     raise TypeError("the statement has no answer of its own: it changes documents, tables or indexes")
 
 
-def _planner(analyzer: QueryAnalyzer, indexes: Mapping[str, Sequence[Index]]) -> QueryPlanner:
+def _planner(
+    analyzer: QueryAnalyzer,
+    indexes: Mapping[str, Sequence[Index]],
+    rewrites: frozenset[Rewrite] = frozenset(),
+) -> QueryPlanner:
     declared = {name: each for name, each in analyzer.declarations.items() if each is not None}
     unreadable = frozenset(analyzer.writable).difference(analyzer.tables)
     past, scope = analyzer.past_tables, EngineScope(analyzer.tables)
-    binder = Binder(analyzer.text, POSTGRES, unreadable, declared)
+    binder = Binder(analyzer.text, replace(POSTGRES, rewrites=rewrites), unreadable, declared)
     return QueryPlanner(
         binder, Steps(), with_committed(indexes, past, scope), past, compiler_type=TypedCompiler
     )
