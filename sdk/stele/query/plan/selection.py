@@ -34,6 +34,7 @@ from stele.query.plan.key_order import (
     place_of,
 )
 from stele.query.plan.key_reading import Ends
+from stele.query.plan.rewrites.driver import rewritten
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
 from stele.query.plan.used_fields import only_copies, only_reads, used_fields
 from stele.query.syntax.schema import Index
@@ -147,6 +148,7 @@ class QueryPlanner:
         if self._former:
             return self._with_former_indexes(node, scope)
         if isinstance(node, Select):
+            node = rewritten(node, scope, self.sources)
             return self._select(flattened_count(node) if self.dialect.flattens_counts else node, scope)
         if node.recursion is not None:
             return self._recursion(node, node.recursion, scope)

@@ -1,0 +1,26 @@
+"""Apply the rewrites of the syntax tree to a SELECT, just before it is planned.
+
+Each rule runs once, in the order of `_RULES`, and returns its argument if it does not apply. The planner
+comes here for each subquery too, after the query around it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from stele.query.bind.dialect import Rewrite
+from stele.query.bind.scope import Scope
+from stele.query.plan.sources import SourcePlanner
+from stele.query.syntax.tree import Select
+
+Rule = Callable[[Select, Scope, SourcePlanner], Select]
+"""Takes a query, the scope around it, and the planner, which knows the dialect and the tables."""
+
+_RULES: tuple[tuple[Rewrite, Rule], ...] = ()
+
+
+def rewritten(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
+    for rewrite, rule in _RULES:
+        if rewrite in planner.dialect.rewrites:
+            node = rule(node, scope, planner)
+    return node
