@@ -7,28 +7,19 @@ the pages already read. Its next runs go straight to a worker, until one of them
 
 from __future__ import annotations
 
-from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
-from time import monotonic, thread_time
 from types import coroutine
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from msgspec import msgpack
 
 from node.query.codec import CodecName
-from node.query.cost_limits import (
-    RUN_VALUES_MAX,
-    STATEMENT_LENGTH_MAX,
-    TooCostly,
-    ValueBudget,
-    are_small,
-    cheap_names,
-)
-from node.query.execution import REFUSED, Prepared, codec_named, execute, prepare, refusal_of, schemas_of
+from node.query.cost_limits import RUN_VALUES_MAX, TooCostly, ValueBudget, are_small
+from node.query.execution import REFUSED, Prepared, codec_named, execute, refusal_of, schemas_of
 from node.query.lookup import LookupResult, ReadDocument, is_lookup, look_up
-from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest
+from node.query.messages import Answer, Lacks, Read, Refusal, Rows, StatementRequest
+from node.query.node_plans import NodePlans
 from node.query.reading import Page, Wanted
-from node.query.reuse import Shared, shared
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
 from stele.query.values.names import fold
@@ -36,70 +27,26 @@ from stele.rules.declaration import Declaration
 from stele.rules.references import keys_of
 from stele.rules.value_types import Types
 
-STATEMENTS_KEPT = 1_024
-PLANS_KEPT = 256
-
-PLANNING_SHARE = 0.02
-PLANNING_BURST_S = 0.01
-"""The planning time that the node may spend in a burst, beyond its steady rate of PLANNING_SHARE."""
-
-SCHEMAS_SIZE_BYTES_MAX = 4 << 10
-"""The size limit for the declarations and indexes of the tables that a statement names."""
-
-PARAMETERS_SIZE_BYTES_MAX: Mapping[CodecName, int] = {"json": 2 << 10, "ion": 512}
-
 _LEFT_TO_GENERAL_PATH = (TooCostly, *REFUSED)
 
 _ReadPage = Callable[[Wanted], Awaitable[Page]]
-_Text = tuple[str, CodecName, Postgres | None]
-_PlanKey = tuple[str, tuple[Table, ...], CodecName, bool, Postgres | None]
-_Key = TypeVar("_Key")
-_Kept = TypeVar("_Kept")
 
 
 class InNode:
-    """Caches the statements that workers have found cheap, and plans them to run in the node."""
+    """Runs the statements that workers have found cheap."""
 
     def __init__(self) -> None:
-        self._names: OrderedDict[_Text, frozenset[str]] = OrderedDict()
-        self._lookups: OrderedDict[_Text, frozenset[str]] = OrderedDict()
-        """Maps statements last planned as key lookups to their possible table names.
-
-        This is only a hint: each run finds its plan again.
-        """
-        self._plans: OrderedDict[_PlanKey, Prepared | None] = OrderedDict()
-        self._planning_paid_s = 0.0
-        """The monotonic time at which the budget for planning (PLANNING_SHARE) is full again."""
-
-    def admit(self, ask: StatementRequest, names: frozenset[str]) -> None:
-        """Remember a statement that a worker found cheap, so that the node plans its next run.
-
-        `names` are the statement's identifiers that may be table names.
-        """
-        if len(ask.statement) <= STATEMENT_LENGTH_MAX:  # The worker may have judged a shorter template.
-            _keep(self._names, _shared(ask)[1], names, STATEMENTS_KEPT)
-
-    def dismiss(self, ask: StatementRequest) -> None:
-        """Send a statement straight to a worker, until a worker finds it cheap again."""
-        self._names.pop(_shared(ask)[1], None)
+        self.plans = NodePlans()
 
     def attempt(self, ask: StatementRequest, read_page: _ReadPage) -> Attempt | None:
         """Prepare to run a statement in the node; None if it needs a worker."""
-        general, text = _shared(ask)
-        ask = general.ask
-        names = self._names.get(text)
-        if names is None or _has_long_parameters(ask):
+        if (admitted := self.plans.admitted(ask)) is None:
             return None
-        self._names.move_to_end(text)
-        tables = [each for each in ask.tables if fold(each.name) in names]
+        tables = [each for each in ask.tables if fold(each.name) in admitted.names]
         if ask.postgres is not None and ask.writes_max:
             tables = with_linked(tables, ask.tables)
-        prepared = self._fitted(general, schemas_of(tables))
-        if prepared is None:
-            return None
-        if is_lookup(prepared.plan):
-            _keep(self._lookups, text, names, STATEMENTS_KEPT)
-        return Attempt(ask, prepared, tables, read_page)
+        prepared = self.plans.prepared(admitted, schemas_of(tables))
+        return prepared and Attempt(admitted.ask, prepared, tables, read_page)
 
     def look_up(
         self, ask: StatementRequest, named: Callable[[frozenset[str]], tuple[Table, ...]], read: ReadDocument
@@ -108,61 +55,16 @@ class InNode:
 
         `named` maps case-folded table names to the schemas that the client may access, without statistics.
         """
-        general, text = _shared(ask)
-        ask = general.ask
-        names = self._lookups.get(text)
-        if names is None or ask.describes or ask.as_of_us is not None or _has_long_parameters(ask):
+        if ask.describes or ask.as_of_us is not None or (admitted := self.plans.admitted(ask)) is None:
             return None
-        self._lookups.move_to_end(text)
-        tables = named(names)
-        prepared = self._fitted(general, tables)
+        tables = named(admitted.names)
+        prepared = self.plans.prepared(admitted, tables)
         if prepared is None or not is_lookup(prepared.plan):
             return None
         try:
-            return look_up(ask, prepared, tables, _BoundedCodec(ask.codec), read)
+            return look_up(admitted.ask, prepared, tables, _BoundedCodec(ask.codec), read)
         except _LEFT_TO_GENERAL_PATH:
             return None
-
-    def _fitted(self, general: Shared, schemas: tuple[Table, ...]) -> Prepared | None:
-        prepared = self._prepared(general.ask, schemas)
-        try:
-            if general.shown is not None:  # A short constant can be a huge number.
-                ValueBudget().spend(general.ask.parameters)
-        except TooCostly:
-            return None
-        return prepared and general.fitted(prepared)
-
-    def _prepared(self, ask: StatementRequest, schemas: tuple[Table, ...]) -> Prepared | None:
-        key = ask.statement, schemas, ask.codec, ask.strict, ask.postgres
-        if key in self._plans:
-            self._plans.move_to_end(key)
-            return self._plans[key]
-        now_s = monotonic()
-        if self._planning_paid_s - now_s > PLANNING_BURST_S / PLANNING_SHARE:
-            return None
-        if len(msgpack.encode(schemas)) > SCHEMAS_SIZE_BYTES_MAX:
-            return None
-        began_s = thread_time()
-        prepared: Prepared | None
-        try:
-            prepared = prepare(*key)
-        except REFUSED:
-            prepared = None  # A worker reports the error, with hints from all tables.
-        # The worker's verdict may be for other tables, with other indexes.
-        if prepared is not None and cheap_names(ask.statement, prepared.plan) is None:
-            prepared = None
-        self._planning_paid_s = max(self._planning_paid_s, now_s) + (thread_time() - began_s) / PLANNING_SHARE
-        _keep(self._plans, key, prepared, PLANS_KEPT)
-        return prepared
-
-
-def _shared(ask: StatementRequest) -> tuple[Shared, _Text]:
-    general = shared(ask, STATEMENT_LENGTH_MAX)
-    return general, (general.ask.statement, ask.codec, general.ask.postgres)
-
-
-def _has_long_parameters(ask: StatementRequest) -> bool:
-    return len(msgpack.encode((ask.parameters, ask.types))) > PARAMETERS_SIZE_BYTES_MAX[ask.codec]
 
 
 def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
@@ -172,12 +74,6 @@ def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
     return [
         each for each in tables if each.name in wanted or any(link.table in names for link in keys_of(each))
     ]
-
-
-def _keep(cache: OrderedDict[_Key, _Kept], key: _Key, value: _Kept, count_max: int) -> None:
-    cache[key] = value
-    if len(cache) > count_max:
-        cache.popitem(last=False)
 
 
 class _Interrupted(Exception):

@@ -151,7 +151,7 @@ class QueryWorkers:
         if attempt is None:
             found = await self._in_worker(ask, read_page, take)
         elif (ran := await attempt.run()) is None:
-            self.in_node.dismiss(ask)
+            self.in_node.plans.dismiss(ask)
             found = await self._in_worker(ask, attempt.page, take)
         else:
             found = ran
@@ -198,7 +198,7 @@ class QueryWorkers:
             if not running.is_long:
                 self._slots.release()
         if isinstance(found, Answer) and found.cheap_names is not None:
-            self.in_node.admit(ask, found.cheap_names)
+            self.in_node.plans.admit(ask, found.cheap_names)
         return found
 
     async def _note(self, message: Lacks | Rows | Read, ask: StatementRequest, take: TakeRows) -> None:

@@ -102,7 +102,7 @@ async def test_statements_by_key_need_no_worker(sql, table):
 
     await both(11)
     no_worker = patch.object(QueryWorkers, "_in_worker", side_effect=AssertionError)
-    with patch("node.query.in_node.PLANNING_BURST_S", 1e6), no_worker:
+    with patch("node.query.node_plans.PLANNING_BURST_S", 1e6), no_worker:
         await both(12)
 
 

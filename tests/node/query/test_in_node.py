@@ -9,7 +9,7 @@ from msgspec.json import encode
 from msgspec.structs import replace
 
 from node.problems import Problem
-from node.query import in_node
+from node.query import in_node, node_plans
 from node.query.cost_limits import cheap_names
 from node.query.execution import prepare
 from node.query.messages import StatementRequest
@@ -238,18 +238,18 @@ def test_other_plans_are_not_cheap(statement):
 
 def test_planning_in_the_node_and_its_caches_are_bounded(monkeypatch):
     now_s, planned = 1000.0, []
-    monkeypatch.setattr(in_node, "monotonic", lambda: now_s)
-    monkeypatch.setattr(in_node, "thread_time", lambda: len(planned) * 0.001)
-    monkeypatch.setattr(in_node, "prepare", lambda *key: planned.append(key) or prepare(*key))
-    monkeypatch.setattr(in_node, "STATEMENTS_KEPT", 7)
-    monkeypatch.setattr(in_node, "PLANS_KEPT", 5)
+    monkeypatch.setattr(node_plans, "monotonic", lambda: now_s)
+    monkeypatch.setattr(node_plans, "thread_time", lambda: len(planned) * 0.001)
+    monkeypatch.setattr(node_plans, "prepare", lambda *key: planned.append(key) or prepare(*key))
+    monkeypatch.setattr(node_plans, "STATEMENTS_KEPT", 7)
+    monkeypatch.setattr(node_plans, "PLANS_KEPT", 5)
     cheap = in_node.InNode()
     for number in range(2000):
         now_s += 0.001
         ask = asked(f"SELECT * FROM t WHERE n = {number}")  # noqa: S608
         assert cheap.attempt(ask, None) is None
-        cheap.admit(ask, frozenset("t"))
+        cheap.plans.admit(ask, frozenset("t"))
         cheap.attempt(ask, None)
     # 2 % of two seconds, and 10 ms at first.
     assert 45 <= len(planned) <= 52
-    assert (len(cheap._names), len(cheap._plans)) == (7, 5)
+    assert (len(cheap.plans._names), len(cheap.plans._plans)) == (7, 5)

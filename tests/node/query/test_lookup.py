@@ -8,7 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from node.api.edge.sender import HttpSender
-from node.query import in_node
+from node.query import node_plans
 from node.query.in_node import InNode
 from node.query.statistics import QueryStatistics
 from node.service.query_workers import QueryWorkers
@@ -63,7 +63,7 @@ def node(tmp_path_factory):
 
 @pytest.fixture
 def books(node, monkeypatch):
-    monkeypatch.setattr(in_node, "PLANNING_BURST_S", 1e6)
+    monkeypatch.setattr(node_plans, "PLANNING_BURST_S", 1e6)
     with BlockingClient(node.url, token=node.admin) as client:
         made = Books(node, client)
         made.ledger.query("CREATE TABLE t")
@@ -145,11 +145,11 @@ def test_other_principals(books):
 
 
 def test_the_remembered_statements_are_bounded(books, monkeypatch):
-    monkeypatch.setattr(in_node, "STATEMENTS_KEPT", 2)
+    monkeypatch.setattr(node_plans, "STATEMENTS_KEPT", 2)
     monkeypatch.setattr(books.node.node.services.workers, "in_node", kept := InNode())
     for spaces in range(4):
         books.same(BY_KEY + " " * spaces, "a")
-    assert len(kept._lookups) == 2
+    assert len(kept.plans._names) == 2
 
 
 def test_a_transaction_sees_its_own_write_in_a_stream(books):

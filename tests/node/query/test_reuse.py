@@ -10,7 +10,7 @@ from unittest.mock import patch
 import pytest
 
 from node.ledger.transaction import Transaction
-from node.query import in_node, worker
+from node.query import node_plans, worker
 from node.query.statistics import QueryStatistics
 from node.service.query_workers import QueryWorkers
 from stele.client import BlockingClient
@@ -90,7 +90,7 @@ def node(tmp_path_factory):
 
 @pytest.fixture
 def client(node, monkeypatch):
-    monkeypatch.setattr(in_node, "PLANNING_BURST_S", 1e6)
+    monkeypatch.setattr(node_plans, "PLANNING_BURST_S", 1e6)
     with BlockingClient(node.url, token=node.admin) as client:
         for name in ("shared", "own"):
             client.create_ledger(name, deletion_protection=False)
@@ -174,7 +174,10 @@ def test_other_constants_need_neither_a_worker_nor_a_plan(node, client):
 
     transfer(1)
     transfer(2)
-    with patch.object(QueryWorkers, "_in_worker") as in_worker, patch.object(in_node, "prepare") as prepare:
+    with (
+        patch.object(QueryWorkers, "_in_worker") as in_worker,
+        patch.object(node_plans, "prepare") as prepare,
+    ):
         transfer(3)
     assert (in_worker.call_count, prepare.call_count) == (0, 0)
 
