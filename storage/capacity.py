@@ -42,7 +42,11 @@ def counted(command: Transact, operations: Sequence[Operation]) -> Sequence[Oper
 
 
 def table_refusal(
-    state: LedgerState, entry: TableEntry, seq: int, legacy: Legacy, *, has_few_indexes: bool = False
+    state: LedgerState,
+    entry: TableEntry,
+    seq: int,
+    legacy: Legacy,
+    indexes_max: int = limits.INDEXES_PER_TABLE_MAX,
 ) -> Refused | None:
     """Refuse a table definition that exceeds the limit on tables, holds or indexes; None if it is valid.
 
@@ -54,9 +58,8 @@ def table_refusal(
     most = limits.HOLDS_PER_TABLE_MAX + (0 if legacy.reserves_no_holds else limits.HOLDS_RESERVED)
     if sum(not is_replaced(each, entry.holds[-1:]) for each in entry.holds) > most:
         return Refused("rule-refused", f"the table has {most} holds, the most it can have: release one first")
-    most = limits.LEGACY_INDEXES_PER_TABLE_MAX if has_few_indexes else limits.INDEXES_PER_TABLE_MAX
-    if len(entry.indexes) > most:
-        return Refused("index-limit", f"table {entry.name!r} has {most} indexes, the most it can have")
+    if len(entry.indexes) > indexes_max:
+        return Refused("index-limit", f"table {entry.name!r} has {indexes_max} indexes, the most it can have")
     if len(entry.indexes) > limits.LEGACY_INDEXES_PER_TABLE_MAX:
         size_bytes = len(canonicalize(msgspec.to_builtins(entry.indexes)))
         if size_bytes > limits.INDEXES_SIZE_BYTES_MAX:

@@ -126,7 +126,7 @@ SCAN_SIZE_BYTES_MAX = 8 << 20
 
 INDEXES_PER_TABLE_MAX = 64
 LEGACY_INDEXES_PER_TABLE_MAX = 16
-"""The same while `Legacy.has_few_indexes`."""
+"""The same before command version 15."""
 INDEXES_SIZE_BYTES_MAX = 128 << 10
 """The definitions of more indexes than that, as canonical JSON, so that the table's entry fits all holds."""
 

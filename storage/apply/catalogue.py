@@ -116,7 +116,7 @@ def change_entry(
     except InvalidSignedWrite as error:
         return Refused("rule-refused", str(error))
     legacy = transition.legacy
-    refused = table_refusal(state, entry, state.size, legacy, has_few_indexes=legacy.has_few_indexes)
+    refused = table_refusal(state, entry, state.size, legacy, legacy.indexes_per_table_max)
     if isinstance(command, PlaceHold) and not legacy.reserves_no_holds:
         present = opened_holds(entry.holds[:-1], partial(transition.block, state))
         refused = refused or hold_refusal([*present, *placed])

@@ -214,7 +214,7 @@ class LedgerMachine:
         """
         state, transition = self.ledgers.get(command.ledger), Transition(self.disk, at_us)
         transition.legacy = legacy_at(self.required_version)
-        if malformed(command):
+        if malformed(command, transition.legacy):
             return False
         if isinstance(command, CreateLedger | Import):
             new_id = id_to_import(command) if isinstance(command, Import) else command.id.hex()
@@ -265,7 +265,7 @@ class LedgerMachine:
                 work_ahead(state, keys_min)
 
     def _apply_command(self, transition: Transition, command: Command, index: int) -> Outcome:
-        if refused := malformed(command):
+        if refused := malformed(command, transition.legacy):
             return refused
         if not isinstance(command, Transact):  # Most are, and a test that fails is slow for a Struct.
             if isinstance(command, CreateLedger):

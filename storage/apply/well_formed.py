@@ -55,6 +55,7 @@ from storage.commands import (
 )
 from storage.outcomes import Refused
 from storage.rows import SALT_SIZE_BYTES
+from storage.versions.legacy import Legacy
 
 _ID_SIZE_BYTES = 16
 _OF_OWN_LEDGERS = CreateLedger, CreateTable, Transact, Seal, CloseTime, CorrectTime, ForgetRequests
@@ -65,16 +66,16 @@ class _Malformed(Exception):
     """A command that no honest leader proposes."""
 
 
-def malformed(command: Command) -> Refused | None:
+def malformed(command: Command, legacy: Legacy) -> Refused | None:
     """The refusal of a command with an invalid name, key, id or salt; None for any other."""
     try:
-        _check(command)
+        _check(command, legacy)
     except (_Malformed, InvalidName) as error:
         return Refused("malformed", f"the leader has proposed an invalid command: {error}")
     return None
 
 
-def _check(command: Command) -> None:
+def _check(command: Command, legacy: Legacy) -> None:
     # With rules, a quota or an index there, a compromised leader could keep its token from being revoked.
     ledger = getattr(command, "ledger", None)
     if ledger in OWN_LEDGERS and type(command) not in _OF_OWN_LEDGERS:
@@ -92,7 +93,7 @@ def _check(command: Command) -> None:
         if command.system:
             _check_system(command)
         if type(command) is Steps:
-            _check_steps(command)
+            _check_steps(command, legacy)
     elif isinstance(command, CatalogueChange):
         _check_ids(command.tx)
         check_table_name(command.table)
@@ -105,7 +106,7 @@ def _check(command: Command) -> None:
         if isinstance(command, CreateSystemTable) and not is_known:
             raise _Malformed(f"there is no system table {command.table!r}")
         if isinstance(command, UndropWithIndexes):
-            _check_restored(command)
+            _check_restored(command, legacy)
     elif isinstance(command, Erase):
         _check_ids(command.tx)
         check_document_key(command.key)  # `find_table` checks the table.
@@ -114,7 +115,7 @@ def _check(command: Command) -> None:
             raise _Malformed("it asks for approvals of a change in another ledger")
         if isinstance(command.wanted, Transact) and len(command.wanted.operations) != 1:
             raise _Malformed("a request for approvals has one operation")
-        _check(command.wanted)
+        _check(command.wanted, legacy)
     elif isinstance(command, Replay):
         for each in command.transactions:
             _check_ids(each.tx)
@@ -132,7 +133,7 @@ def _check(command: Command) -> None:
         check_table_name(command.table)
 
 
-def _check_steps(command: Steps) -> None:
+def _check_steps(command: Steps, legacy: Legacy) -> None:
     if len(command.steps) > limits.STEPS_MAX or command.stream is not None:
         raise _Malformed(f"a transaction has at most {limits.STEPS_MAX} steps, and is not part of a stream")
     for step in command.steps:
@@ -140,7 +141,7 @@ def _check_steps(command: Steps) -> None:
             if len(step.salt) != SALT_SIZE_BYTES:
                 raise _Malformed(f"a salt has {SALT_SIZE_BYTES} bytes")
             continue
-        _check(replace(step, tx=command.tx))
+        _check(replace(step, tx=command.tx), legacy)
         if isinstance(step, DeclareTable) and step.checked_seq is not None:
             raise _Malformed("a step has no checked block of its own")
         if isinstance(step, Transact) and (step.conditions or step.idempotency_key or step.stream):
@@ -163,11 +164,11 @@ def _check_keys(operations: Sequence[Operation]) -> None:
         check_document_keys([each.key for each in operations])
 
 
-def _check_restored(command: UndropWithIndexes) -> None:
-    if len(command.indexes) > limits.INDEXES_PER_TABLE_MAX:
-        raise _Malformed(f"a table has at most {limits.INDEXES_PER_TABLE_MAX} indexes")
+def _check_restored(command: UndropWithIndexes, legacy: Legacy) -> None:
+    if len(command.indexes) > legacy.indexes_per_table_max:
+        raise _Malformed(f"a table has at most {legacy.indexes_per_table_max} indexes")
     for each in command.indexes:
-        _check(each)
+        _check(each, legacy)
         if each.table != command.table:
             raise _Malformed("it restores an index of another table")
 

@@ -63,7 +63,7 @@ class _UndatedEntry:
         # A block could have the time of the previous one, and `next_at` is after `last_at`.
         size = state.size
         state.last_at -= 1
-        outcome = malformed(command) or self._apply(state, command)
+        outcome = malformed(command, transition.legacy) or self._apply(state, command)
         if state.size == size:
             state.last_at += 1
         return outcome

@@ -11,6 +11,7 @@ from functools import cache
 
 from stele.rules.erasure import DAY_US
 from stele.rules.errors import Waiver
+from storage import limits
 from storage.commands import Command, ReleaseHold, RequestApproval, SetApprovals
 from storage.outcomes import Refused
 from storage.versions.command_versions import (
@@ -85,7 +86,9 @@ class Legacy:
         """
         self.has_small_transactions = version < STEPS_VERSION
         """Whether an entry's budgets for conditions and contexts suit only transactions of 1,000 rows."""
-        self.has_few_indexes = version < STEPS_VERSION
+        self.indexes_per_table_max = (
+            limits.LEGACY_INDEXES_PER_TABLE_MAX if version < STEPS_VERSION else limits.INDEXES_PER_TABLE_MAX
+        )
         self.imports_no_steps = version < STEPS_VERSION
         """Whether an import refuses blocks that share a transaction, and newer kinds of entries."""
         self.waived_in_imports = Waiver.UNRECORDED_RELEASE

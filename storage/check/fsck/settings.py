@@ -72,7 +72,8 @@ def check_writable(engine: Engine, report: FsckReport, found: LedgerState) -> No
         report.add(_where(found), "a setting or rule can keep the cluster from writing to it")
     for key, row in engine.scan(*under(keys.of_ledger(b"A", found.number))):
         request = decode_request(row)
-        refused = malformed(RequestApprovalOnce(found.name, request.wanted, request.expires_at))
+        command = RequestApprovalOnce(found.name, request.wanted, request.expires_at)
+        refused = malformed(command, legacy_at(LATEST_VERSION))
         if refused is not None or key != keys.approval_request(found.number, request.id):
             report.add(_where(found), f"the request for approvals {request.id.hex()} is invalid")
 
