@@ -78,6 +78,14 @@ def pytest_configure(config):
         config.pluginmanager.register(import_module(name))
 
 
+@pytest.fixture(scope="session", autouse=True)
+def own_state_directory(tmp_path_factory):
+    """The user's directory would remember the local ledgers of an earlier run, whose paths pytest reuses."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("XDG_STATE_HOME", str(tmp_path_factory.mktemp("state")))
+        yield
+
+
 @pytest.fixture(scope="module")
 def start_for_module(tmp_path_factory):
     """As `stele_start`, but the nodes end with the module: idle nodes would slow all later tests."""

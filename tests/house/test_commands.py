@@ -74,7 +74,7 @@ def run(script: str, *, folder: Path, home: Path, path: str) -> None:
     shell = subprocess.Popen(
         ["bash", "-xeuo", "pipefail", "-c", script],
         cwd=folder,
-        env={**os.environ, "PATH": path, "HOME": str(home)},
+        env={**os.environ, "PATH": path, "HOME": str(home), "XDG_STATE_HOME": ""},
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

@@ -21,7 +21,7 @@ def command(name: str, *arguments: str, endpoints: str, home: Path) -> str:
     """What a command prints; it must end with exit code 0."""
     finished = subprocess.run(
         [Path(sys.executable).with_name(name), *arguments],
-        env={**os.environ, "STELE_ENDPOINTS": endpoints, "HOME": str(home)},
+        env={**os.environ, "STELE_ENDPOINTS": endpoints, "HOME": str(home), "XDG_STATE_HOME": ""},
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,

@@ -41,7 +41,7 @@ def drilling(*program):
             with subprocess.Popen(
                 [*program, "drill", "rewrite"],
                 cwd=home,
-                env=os.environ | settings_in(home) | {"HOME": home, "TMPDIR": home},
+                env=os.environ | settings_in(home) | {"HOME": home, "TMPDIR": home, "XDG_STATE_HOME": ""},
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE,
                 text=True,
