@@ -25,11 +25,11 @@ class Result(NamedTuple):
     is_counted: bool
 
 
-def run(driver, text, *parameters, seq=None, transaction=None, path="best", **options):
+def run(driver, text, *parameters, seq=None, transaction=None, path="best", sender=_CALL, **options):
     """`path` is "best", "scan" for no index, or "documents" for no count of entries."""
     view = transaction.view if transaction else driver.store.view(LEDGER, seq)
     views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=driver.store)
-    reads, sent, pages = StatementReads(_CALL, views, view, transaction), [], []
+    reads, sent, pages = StatementReads(sender, views, view, transaction), [], []
 
     def read(wanted):
         wanted = msgpack.decode(msgpack.encode(Wants([*wanted])), type=Wants).pages
