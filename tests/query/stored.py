@@ -25,10 +25,15 @@ class Result(NamedTuple):
     is_counted: bool
 
 
+async def _reached(ledger, time_us):
+    """Every time of a driver is past."""
+
+
 def run(driver, text, *parameters, seq=None, transaction=None, path="best", sender=_CALL, **options):
     """`path` is "best", "scan" for no index, or "documents" for no count of entries."""
     view = transaction.view if transaction else driver.store.view(LEDGER, seq)
-    views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=driver.store)
+    past = SimpleNamespace(reached=_reached)
+    views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=driver.store, past=past)
     reads, sent, pages = StatementReads(sender, views, view, transaction), [], []
 
     def read(wanted):
