@@ -19,7 +19,7 @@ from bench.common.code import Code, compared
 from bench.common.options import Data, Documents, Repeats, Seconds, chosen, data_folder
 from bench.common.report import Report, comparison, comparison_head, show
 from bench.common.rounds import rest, take_turns
-from bench.queries import workload
+from bench.queries import small_answers, workload
 from bench.queries.side import Side
 from bench.queries.workload import BANK, CROWDED, LARGE, PAGE_ROWS, SMALL
 from stele.client import QueryWarning
@@ -67,6 +67,7 @@ def queries(
     only: str = "",
     against: str | None = None,
     rows: Documents = limits.QUERIES_ROWS,
+    orders: tuple[Documents, Documents] = limits.QUERIES_ORDERS,
     seconds: Seconds = limits.QUERIES_SECONDS,
     rounds: Repeats = limits.ROUNDS,
     data: Data = None,
@@ -76,15 +77,21 @@ def queries(
     Parameters
     ----------
     only: rows, separated by commas: newest, newest-tenth, key, pgbench, page, tables, filter, get, cosigned,
-        puts, puts-beside, writer
+        puts, puts-beside, writer; and the tables small, small-writer, executemany
     against: also measure the gateway and nodes of this commit
     rows: number of rows in the large table; the other tables get a tenth
+    orders: the two numbers of rows at which statements with small answers are timed
     seconds: duration of each measurement
     rounds: how often the clusters take turns in each row
     """
-    plan = Plan(chosen(only, ROWS), rows, seconds, rounds)
+    names = chosen(only, [*ROWS, *small_answers.PARTS])
+    plan = Plan([each for each in names if each in ROWS], rows, seconds, rounds)
     with data_folder(data) as folder:
-        uvloop.run(run(compared(against, folder), folder, plan, show))
+        codes = compared(against, folder)
+        if plan.names:
+            uvloop.run(run(codes, folder, plan, show))
+        if parts := [each for each in names if each not in ROWS]:
+            uvloop.run(small_answers.run(codes, folder, parts, orders, seconds, rounds, show))
 
 
 async def run(codes: Sequence[Code], folder: Path, plan: Plan, report: Report) -> None:

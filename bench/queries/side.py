@@ -16,7 +16,7 @@ from bench.common.rounds import repeat
 from bench.common.writer import Writes, write_steadily
 from bench.queries import workload
 from bench.queries.workload import BANK, CROWDED, LARGE, PAGE_ROWS, SMALL, event
-from stele.client import Client, TrustPolicy
+from stele.client import Client, Ledger, TrustPolicy
 
 Call = Callable[[], Awaitable[None]]
 
@@ -98,22 +98,26 @@ class Side:
         return (await asyncio.gather(self.puts_per_s(seconds), self.pairs_per_s(seconds)))[0]
 
     async def writer_p99_us(self, seconds: float) -> float:
-        """A turn takes twice as long as others, because a p99 needs many samples."""
-        writes, stopped = Writes(), asyncio.Event()
-
-        async def put() -> None:
-            await self._ledger.put(TABLE, key(self._chance.randrange(limits.KEYS)), DOCUMENT)
-
-        writer = asyncio.create_task(write_steadily(put, limits.QUERIES_RATE_PER_S, stopped, writes))
-        try:
-            await repeat(lambda _: self.page(SMALL), 1, 2 * seconds)
-        finally:
-            stopped.set()
-            await writer
-        if writes.refused:
-            raise BenchmarkError(f"a put failed: {writes.first_refusal}")
-        return 1e3 * writes.percentile_ms(99)
+        return await writer_p99_us(self._ledger, lambda: self.page(SMALL), seconds)
 
     def _processor_s(self) -> float:
         """The ended children of this process are the runs of pgbench."""
         return self.cluster.processor_s() + processes.processor_s(os.getpid(), with_ended_children=True)
+
+
+async def writer_p99_us(ledger: Ledger, beside: Callable[[], Awaitable[object]], seconds: float) -> float:
+    """A turn takes twice as long as others, because a p99 needs many samples."""
+    writes, stopped, chance = Writes(), asyncio.Event(), random.Random(1)
+
+    async def put() -> None:
+        await ledger.put(TABLE, key(chance.randrange(limits.KEYS)), DOCUMENT)
+
+    writer = asyncio.create_task(write_steadily(put, limits.QUERIES_RATE_PER_S, stopped, writes))
+    try:
+        await repeat(lambda _: beside(), 1, 2 * seconds)
+    finally:
+        stopped.set()
+        await writer
+    if writes.refused:
+        raise BenchmarkError(f"a put failed: {writes.first_refusal}")
+    return 1e3 * writes.percentile_ms(99)

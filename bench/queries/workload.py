@@ -96,7 +96,12 @@ async def fill(address: str, client: Client, name: str, rows: int) -> None:
 
 
 async def _load(ledger: Ledger, table: str, rows: Iterable[dict[str, object]]) -> None:
-    loaded = await ledger.bulk((BulkLine(key=str(row["id"]), data=row) for row in rows), table=table)
+    await load(ledger, table, ((str(row["id"]), row) for row in rows))
+
+
+async def load(ledger: Ledger, table: str, rows: Iterable[tuple[str, dict[str, object]]]) -> None:
+    """Load rows with their keys. Raises BenchmarkError."""
+    loaded = await ledger.bulk((BulkLine(key=key, data=row) for key, row in rows), table=table)
     if loaded.refused:
         raise BenchmarkError(f"{loaded.refused} rows of {table} were refused: {loaded.refusals[0]}")
 
