@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from copy import copy
+from itertools import chain, tee
 from math import inf
 from time import time_ns
 from typing import Any, Final
@@ -96,6 +97,7 @@ class Table:
         self.is_large = False
         self._reads = 0
         self._kept: list[tuple[str, Value]] | None = None
+        self._shared: Iterator[tuple[str, Value]] | None = None
 
     def document(self, key: Value) -> Documents:
         return self._get(key) if type(key) is str else ()
@@ -130,6 +132,14 @@ class Table:
             return self._read()
         self._kept = list(self._read())
         return self._kept
+
+    def shared_documents(self) -> Documents:
+        """As `documents` with `keep`, but the table is read only as far as some caller has come."""
+        if self._kept is not None:
+            return self._kept
+        if self._shared is None:
+            (self._shared,) = tee(self._read(), 1)
+        return copy(self._shared)
 
 
 class RunContext:

@@ -18,6 +18,7 @@ from stele.query.postgres.casts import (
     applied,
     coerce,
     groupable,
+    never_failing,
     order_of,
     same,
     settled,
@@ -199,7 +200,7 @@ def aggregate(
     if name == "avg":
         total = _sum(value, call)
         total = coerce(total, NUMERIC) if total.type == INT8 else total
-        return operator("/", (total, call.native("COUNT", value, INT8)), at)
+        return never_failing(operator("/", (total, call.native("COUNT", value, INT8)), at))
     variance = floats.variance if is_float else numeric.variance
     compute = partial(variance, is_sample=not name.endswith("pop"), is_root=name.startswith("stddev"))
     return call.of_known(name, compute, value, FLOAT8 if is_float else NUMERIC)

@@ -61,6 +61,9 @@ PREFERRED = frozenset(("bool", "float8", "text", "timestamptz", "interval", "ine
 _CONTEXTS = ("implicit", "assignment", "explicit")
 
 
+_NEVER_FAILING = ("coalesce", "length", "lower", "upper", "not", "order", "->", "->>", "@>", "<@")
+
+
 def applied(
     name: str,
     compute: Callable[..., Value],
@@ -83,7 +86,8 @@ def applied(
     except Failed as error:
         raise Invalid(error.sqlstate, str(error), at) from None
     signature = f"{name}({', '.join([str(each.type) for each in arguments])}) {result}"
-    return Typed(Call.of(Routine(signature, compute, passing), nodes, at=at), result)
+    routine = Routine(signature, compute, passing, may_fail=name not in _NEVER_FAILING)
+    return Typed(Call.of(routine, nodes, at=at), result)
 
 
 def same(value: Value) -> Value:
@@ -247,7 +251,15 @@ def coerce(value: Typed, target: Type, context: Context = "implicit") -> Typed:
     if convert is same:
         return Typed(value.node, target)
     is_cut = context == "explicit" and target.element.category == "S"
-    return applied("cut" if is_cut else "cast", convert, [value], target, at)
+    found = applied("cut" if is_cut else "cast", convert, [value], target, at)
+    return never_failing(found) if value.type.name in INTEGERS and target in (NUMERIC, TEXT) else found
+
+
+def never_failing(value: Typed) -> Typed:
+    """Note that the function which `applied` has just called takes all values that can reach it."""
+    if isinstance(value.node, Call) and value.node.routine is not None:
+        value.node.routine.may_fail = False
+    return value
 
 
 def settled(value: Typed) -> Typed:
@@ -321,7 +333,7 @@ def column(node: Node, type_: Type, *, may_be_older: bool = False) -> Typed:
     found = applied(COLUMN, convert, [found], type_, node.at)
     if isinstance(found.node, Call) and found.node.routine is not None:
         found.node.routine.keeps_order = type_.name == "numeric" and not may_be_older
-    return found
+    return found if may_be_older else never_failing(found)
 
 
 def _of_stored(type_: Type, may_be_older: bool) -> Convert:

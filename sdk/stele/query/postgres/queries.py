@@ -13,6 +13,7 @@ from stele.query.execute.sorting import ROWS_MAX
 from stele.query.postgres import casts, counter_functions, mirrors, syntax, volatile
 from stele.query.postgres.expressions import shared, sort_by, with_base
 from stele.query.postgres.grouping import group_keys
+from stele.query.postgres.locks import Lock, locking
 from stele.query.postgres.scopes import (
     Column,
     NamedQuery,
@@ -31,6 +32,7 @@ from stele.query.postgres.sqlstates import WRONG_TYPE, Failed, Invalid, unsuppor
 from stele.query.postgres.types import INT8, Typed
 from stele.query.syntax import tree
 from stele.query.syntax.recursion import Recursion
+from stele.query.syntax.unions import balanced
 from stele.query.values.routines import Routine
 
 COLUMNS_MAX = 1664
@@ -45,14 +47,16 @@ class QueryAnalyzer(SourceAnalyzer):
         """Analyze a query. `keeps_unknown` leaves bare strings and parameters for the caller to type."""
         scope, body = self.with_queries(node.named, scope), node.body
         if isinstance(body, syntax.Select):
+            before, self.needs_keys = self.needs_keys, bool(node.locked)
             source, own = self.from_list(body.sources, scope) if body.sources else (None, Namespace())
+            self.needs_keys = before
             return self._select(node, body, source, scope.nested(own), keeps_unknown=keeps_unknown)
         if node.locked:
             raise unsupported("FOR UPDATE with VALUES or a set operator", node.at)
         if isinstance(body, syntax.Values):
             source, own = self._values(body, scope)
         else:
-            found = self._combined(body, self.query(body.left, scope, keeps_unknown=True), scope)
+            found = self._chain(body, scope)
             if not (node.order or node.limit or node.offset):
                 return found
             for each in node.order:
@@ -124,12 +128,12 @@ class QueryAnalyzer(SourceAnalyzer):
         if query.locked and (is_grouped or distinct or any(tree.own_parts(uses, tree.Window))):
             raise unsupported("FOR UPDATE with DISTINCT, groups or window functions", node.at)
         keys_locked: list[tree.Node] = []
+        locks: list[Lock] = []
         for lock, rows in _locked(query.locked, source, scope.own):
             # Read access must not be enough to delay writers. The commit checks a KEY SHARE.
-            is_locked = query is self.locking and rows.table in self.writable and lock.strength != "KEY SHARE"
-            if is_locked and rows.stored_key is not None:
+            if rows.table in self.writable and lock.strength != "KEY SHARE" and rows.stored_key is not None:
                 column = column_key(len(values) + len(keys_locked))
-                self.locks.append((column, rows.table, lock.strength == "SHARE", lock.may_wait))
+                locks.append(Lock(column, rows.table, lock.strength == "SHARE", lock.may_wait))
                 keys_locked.append(rows.stored_key.node)
         if not (is_grouped or distinct):
             order = tuple([replace(each, expression=mirrors.stored_key(each.expression)) for each in order])
@@ -150,6 +154,10 @@ class QueryAnalyzer(SourceAnalyzer):
         if distinct_on:
             wider, shown = self.opened(Relation(found, tuple(columns)))
             found = tree.Select(result_columns([each.node for each in shown]), wider, at=node.at)
+        if query is self.statement:
+            self.locks = locks
+        elif locks:
+            found, self.locks_in_subquery = locking(self.source(found, "row"), len(values), locks), True
         return Relation(found, tuple(columns))
 
     def _with_windows(self, node: syntax.Select, scope: Scope) -> Scope:
@@ -206,6 +214,18 @@ class QueryAnalyzer(SourceAnalyzer):
             for place, each in enumerate(by_column)
         ]
         return self.derived(Relation(tree.Collection(tuple(rows)), tuple(columns)), syntax.Alias("*VALUES*"))
+
+    def _chain(self, node: syntax.SetOperation, scope: Scope) -> Relation:
+        """Analyze `a UNION b UNION c …` from left to right, however long it is."""
+        links = [node]
+        while isinstance(body := links[-1].left.body, syntax.SetOperation) and links[-1].left == syntax.Query(
+            body
+        ):
+            links.append(body)
+        found = self.query(links[-1].left, scope, keeps_unknown=True)
+        for each in reversed(links):
+            found = self._combined(each, found._replace(node=balanced(found.node)), scope)
+        return found
 
     def _combined(self, node: syntax.SetOperation, left: Relation, scope: Scope) -> Relation:
         right, word = self.query(node.right, scope, keeps_unknown=True), node.operator.upper()

@@ -11,6 +11,7 @@ from msgspec import structs
 from stele.query.errors import suggestion
 from stele.query.postgres import casts, functions, mirrors, operators, syntax
 from stele.query.postgres.expressions import ExpressionAnalyzer, joined, shared
+from stele.query.postgres.locks import Lock
 from stele.query.postgres.scopes import (
     STORED_KEY,
     Column,
@@ -96,10 +97,13 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
         """Maps each table column's typed expression to the raw document field that the expression reads."""
-        self.locking: syntax.Query | None = None
-        """The whole statement, if it is a query that locks rows."""
-        self.locks: list[tuple[str, str, bool, bool]] = []
-        """Its locks, as (hidden column with the key, table, whether it is shared, whether to wait)."""
+        self.statement: syntax.Query | None = None
+        """The whole statement, if it is a query."""
+        self.locks: list[Lock] = []
+        """The locks on the rows of that query."""
+        self.locks_in_subquery = False
+        self.needs_keys = False
+        """Whether the query whose FROM is being analyzed locks its rows."""
         self._composites: list[syntax.Node] = []
 
     def expression(self, node: syntax.Node, scope: Scope) -> Typed:
@@ -175,7 +179,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         alias = alias or syntax.Alias(entry.label)
         declaration = entry.declaration or Declaration()
         has_key = not declaration.fields or STORED_KEY in self.text  # Plans without the key are faster.
-        source = self.source(exact(entry.name, at), alias.name, has_key=has_key or self.locking is not None)
+        source = self.source(exact(entry.name, at), alias.name, has_key=has_key or self.needs_keys)
         if source.key is not None and not declaration.fields:
             key = replace(source.key, scoped=True)
             columns = [Column("key", Typed(key, TEXT)), Column("data", self._column(read(source), JSONB))]

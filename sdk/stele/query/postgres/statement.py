@@ -11,7 +11,6 @@ from dataclasses import dataclass, fields, replace
 from functools import partial
 from typing import NamedTuple, cast
 
-from stele.format.limits import TRANSACTION_ROWS_ASSURED
 from stele.query.bind.binder import Binder
 from stele.query.bind.dialect import POSTGRES, REWRITES, Rewrite
 from stele.query.bind.scope import Scope as EngineScope
@@ -26,6 +25,7 @@ from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.conversions import conversion
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.key_commands import key_command
+from stele.query.postgres.locks import Lock, note_locks
 from stele.query.postgres.long_names import with_names_cut
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.relations import all_names
@@ -78,7 +78,7 @@ class PostgresPlan(Plan):
     moments: tuple[tree.Node, ...] = ()
     """The time and block arguments of AS OF, history() and changes()."""
 
-    locks: tuple[tuple[str, str, bool, bool], ...] = ()
+    locks: tuple[Lock, ...] = ()
     """As `SourceAnalyzer.locks`."""
 
     def check_parameters(self, count: int) -> None:
@@ -91,8 +91,7 @@ class PostgresPlan(Plan):
         return map(partial(self._locked, context) if self.locks and context else self.texts, rows)
 
     def _locked(self, context: RunContext, row: Value) -> Texts:
-        if len(context.locks) < TRANSACTION_ROWS_ASSURED:
-            context.locks += [(table, row[key], shared, waits) for key, table, shared, waits in self.locks]
+        note_locks(self.locks, context, row)
         return self.texts(row)
 
     def changed(
@@ -162,7 +161,7 @@ def _plan(
         )
         made = PostgresPlan(0, _no_rows, changes=changes, tree=node, command=query.command)
     else:
-        analyzer.locking = query if query.locked else None
+        analyzer.statement = query
         node, columns = analyzer.query(query, Scope())
         planner = _planner(analyzer, indexes, rewrites)
         found = planner.statement(
@@ -303,6 +302,8 @@ def _planner(
     declared = {name: each for name, each in analyzer.declarations.items() if each is not None}
     unreadable = frozenset(analyzer.writable).difference(analyzer.tables)
     past, scope = analyzer.past_tables, EngineScope(analyzer.tables)
+    if analyzer.locks_in_subquery:  # Other rewrites may change for which rows a subquery runs.
+        rewrites &= {Rewrite.EARLY_STOP}
     binder = Binder(analyzer.text, replace(POSTGRES, rewrites=rewrites), unreadable, declared)
     return QueryPlanner(
         binder, Steps(), with_committed(indexes, past, scope), past, compiler_type=TypedCompiler

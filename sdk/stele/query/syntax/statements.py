@@ -43,6 +43,7 @@ from stele.query.syntax.tree import (
     is_among,
     sources_in,
 )
+from stele.query.syntax.unions import balanced
 from stele.query.values.model import Literals
 from stele.query.values.names import COLUMNS, COMMITTED, fold, words
 
@@ -112,7 +113,9 @@ class QueryParser(Parser):
                 joined.append(found)
         left = terms[0]
         for operation, right in zip(joined, terms[1:], strict=True):
-            left = replace(operation, left=left, right=right)
+            left = replace(
+                operation, left=balanced(left) if len(terms) > _NESTED_PARTS_MAX else left, right=right
+            )
         if tail is not None and isinstance(left, SetOperation):
             left = replace(left, order=tail.order, limit=tail.limit, offset=tail.offset)
         if isinstance(left, (Select, SetOperation)) and self.next_is("ORDER", "LIMIT", "OFFSET"):
@@ -631,6 +634,9 @@ def _single_values(node: Node) -> Node:
     ]
     return replace(node, items=tuple(items))
 
+
+_NESTED_PARTS_MAX = 100
+"""A UNION of more parts is regrouped. That can change how unlike columns get their names and types."""
 
 _DEPTH_OF_WHOLE = 2
 """The nesting depth of the top-level query. Only there is `LIMIT a, b` allowed: deeper, it is ambiguous."""

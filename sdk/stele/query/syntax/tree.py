@@ -511,6 +511,10 @@ def outermost(node: object, kinds: type | tuple[type, ...]) -> Iterator[Any]:
             rest += [getattr(each, part.name) for part in reversed(fields(each))]
 
 
+def parts_of(node: Node) -> tuple[object, ...]:
+    return tuple([getattr(node, each.name) for each in fields(node)])
+
+
 def are_alike(left: object, right: object) -> bool:
     """As `==` for trees, but literals are compared by their values: `a + 1` is like `a + 1.0`."""
     if isinstance(left, Literal_) and isinstance(right, Literal_):
@@ -578,7 +582,7 @@ def column_names(columns: tuple[Column, ...]) -> list[str | None]:
     return names
 
 
-def has_query(node: Node) -> bool:
+def has_query(node: object) -> bool:
     return any(outermost(node, (Select, SetOperation)))
 
 

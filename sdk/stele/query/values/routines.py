@@ -31,6 +31,8 @@ class Routine:
     """Rewrites a call to a cheaper one, or returns None. Not valid after rows have been grouped."""
     keeps_order: bool = False
     """Whether it converts a stored field, whose values compare as the converted ones do."""
+    may_fail: bool = True
+    """Whether some arguments raise an error, or a call has an effect."""
 
     @property
     def reads_column(self) -> bool:

@@ -10,13 +10,20 @@ from collections.abc import Callable
 
 from stele.query.bind.dialect import Rewrite
 from stele.query.bind.scope import Scope
+from stele.query.plan.rewrites.merged_subquery import merged_subqueries
+from stele.query.plan.rewrites.pushed_conditions import pushed_conditions
+from stele.query.plan.rewrites.pushed_limit import pushed_limit
 from stele.query.plan.sources import SourcePlanner
 from stele.query.syntax.tree import Select
 
 Rule = Callable[[Select, Scope, SourcePlanner], Select]
 """Takes a query, the scope around it, and the planner, which knows the dialect and the tables."""
 
-_RULES: tuple[tuple[Rewrite, Rule], ...] = ()
+_RULES: tuple[tuple[Rewrite, Rule], ...] = (
+    (Rewrite.MERGED_SUBQUERY, merged_subqueries),
+    (Rewrite.PUSHED_CONDITIONS, pushed_conditions),
+    (Rewrite.PUSHED_LIMIT, pushed_limit),
+)
 
 
 def rewritten(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
