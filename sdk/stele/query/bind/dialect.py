@@ -35,6 +35,7 @@ class Rewrite(Enum):
     GROUPED_PAGE = auto()
 
     TUPLE_SET = auto()
+    KEY_PREFIX = auto()
     HISTORY_RANGE = auto()
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Callable, Container, Iterable, Sequence
 from functools import partial
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from stele.query.bind import checks, overloads
 from stele.query.bind.binder import Alias, Binder, Contested, Meaning, Role, WholeTable, not_grouped
 from stele.query.bind.checks import NO_CONDITION, has_one_column
+from stele.query.bind.dialect import Rewrite
 from stele.query.bind.inference import type_of
 from stele.query.bind.scope import Scope, Variable, key_slot, normal
 from stele.query.errors import EvaluationFailed
@@ -38,6 +39,7 @@ from stele.query.execute.routines import called
 from stele.query.execute.run import Evaluate, Holds, Row, Rows, Run, Step, once_a_run
 from stele.query.execute.sorting import SortKey, check_values
 from stele.query.execute.strict import Strict
+from stele.query.execute.tuple_sets import HASHED_BRANCHES_MIN, TupleSet
 from stele.query.execute.type_checks import blame_of, may_misorder
 from stele.query.syntax.comparisons import is_one_parameter, is_row
 from stele.query.syntax.tree import (
@@ -87,6 +89,8 @@ from stele.query.values.number_texts import check_extreme, check_pair
 from stele.query.values.order import equals
 from stele.query.values.static_types import coercion, with_scale
 from stele.query.values.wrong_types import Comparisons, WrongValue, check_single, typed
+
+_T = TypeVar("_T")
 
 _FAILING = (Call, Case, Cast, In, Like, Object)
 """Node types whose run-time errors get a source position added. Operators are handled separately."""
@@ -492,17 +496,32 @@ class Compiler:
         # A GROUP BY key may be a prefix of the chain, so a grouped chain is not flattened.
         return node.operator, node.operands if scope.grouped is not None else chain(node)
 
+    def tuple_set(self, branches: Sequence[Node], scope: Scope) -> TupleSet | None:
+        """The branches of an OR as a set of tuples, if they are one."""
+        is_allowed = Rewrite.TUPLE_SET in self.dialect.rewrites and scope.grouped is None
+        return TupleSet.of(branches) if is_allowed else None
+
+    def _deciding(
+        self, operator: str, nodes: Sequence[Node], parts: Sequence[_T], scope: Scope
+    ) -> Callable[[Row], Sequence[_T]] | None:
+        """Compile the choice of the `parts` of a long OR that a row needs; None if it needs all."""
+        found = (
+            self.tuple_set(nodes, scope) if operator == "OR" and len(nodes) >= HASHED_BRANCHES_MIN else None
+        )
+        return None if found is None else found.deciding(partial(self.operand, scope=scope), parts)
+
     def _logic(self, operator: str, nodes: Sequence[Node], scope: Scope) -> Evaluate:
         """Compile AND or OR. An operand's error is ignored if another operand decides the result."""
         operands = [(self._truth(each, scope), each) for each in nodes]
         decided, combine = (False, operators.both) if operator == "AND" else (True, operators.either)
         combine = self.dialect.checked(combine, f"{operator} does not take values of these types")
         checks_all = self.dialect.refuses_ambiguity
+        deciding = self._deciding(operator, nodes, operands, scope)
 
         def compute(row: Row) -> Value:
             value: Value = not decided
             failed: EvaluationFailed | None = None
-            for operand, node in operands:
+            for operand, node in operands if deciding is None else deciding(row):
                 found: Value = None
                 try:
                     found = operand(row)
@@ -537,7 +556,10 @@ class Compiler:
         if logic is None:
             return self._part(node, scope)
         operator, nodes = logic
-        return of_parts([self.condition(each, scope) for each in nodes], is_any=operator == "OR")
+        parts = [self.condition(each, scope) for each in nodes]
+        if deciding := self._deciding(operator, nodes, parts, scope):
+            return lambda row: of_parts(deciding(row), is_any=True)(row)
+        return of_parts(parts, is_any=operator == "OR")
 
     def _part(self, node: Node, scope: Scope) -> Holds:
         """Compile a condition without AND or OR to a predicate that tests whether it is TRUE for a row."""

@@ -11,6 +11,7 @@ from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Row, Unbound
 from stele.query.plan.terms import KEY, Steps, Term, Terms
+from stele.query.plan.tuple_lookups import Ranges, by_tuples
 from stele.query.syntax.schema import COMPUTED, Index, path_of, quoted
 from stele.query.syntax.tree import Sort
 from stele.query.values import ranges
@@ -23,9 +24,6 @@ RANGES_MAX = 1_000
 """Maximum ranges per access. Beyond that, one range covers the first to the last value."""
 
 _T = TypeVar("_T")
-
-Ranges = Callable[[Row, Sequence[IndexField]], list[Range]]
-"""Computes the ranges to read of an index with these fields."""
 
 Arms = Sequence[Sequence[Term]]
 """The terms of each side of an OR."""
@@ -182,7 +180,7 @@ def _access(index: Index | None, terms: Sequence[Term], order: Order | None) -> 
         provided, descending = None, False  # Keys can only be read in ascending order.
     access = Access(
         index,
-        _ranges(equal, spans) if used else None,
+        by_tuples(equal, lambda each: _ranges(each, spans)) if used else None,
         frozenset().union(*(term.slots for term in used)),
         " AND ".join(term.text for term in used),
         len(equal) + bool(spans),
@@ -238,7 +236,7 @@ def _ranges(equal: Sequence[Term], spans: Sequence[Term]) -> Ranges:
             around_values = ranges.union(around_values)
             others += [Range(each, span) for span in around_values for each in beginnings]
             distinct = sorted({order_key(each): each for each in values}.items(), key=lambda pair: pair[0])
-            if len(distinct) * len(beginnings) > RANGES_MAX:
+            if len(distinct) * len(beginnings) > RANGES_MAX and not term.is_listed:
                 around = ranges.hull([ranges.exactly(value) for _, value in distinct])
                 return [*others, *[Range(each, around) for each in beginnings]]
             beginnings = [(*each, value) for each in beginnings for _, value in distinct]

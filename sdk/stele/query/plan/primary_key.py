@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from itertools import product
+from itertools import product, takewhile
 from math import prod
 
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Row
 from stele.query.plan.terms import KEY, Term
+from stele.query.plan.tuple_lookups import for_each_tuple, shared_tuples
 from stele.query.values.answers import document_of
 from stele.query.values.indexed import ANYTHING, Contents, IndexField, Matches
 from stele.query.values.model import Value, plain
@@ -48,25 +49,45 @@ def inserted_key(declaration: Declaration | None, table: str, document: Value, r
 
 def with_key_term(terms: Sequence[Term], declaration: Declaration | None) -> list[Term]:
     """Add a lookup by document key to `terms` if they fix every primary key field with `=` or IN."""
-    parts: list[tuple[Field, Term]] = []
-    for field in key_fields(declaration):
-        path = [folded(field.name)]
-        equal = [each for each in terms if each.values is not None and [*map(folded, each.path)] == path]
-        if not equal:
-            return [*terms]
-        parts.append((field, max(equal, key=lambda each: each.is_single)))
-    if not parts:
+    fields = key_fields(declaration)
+    parts = equalities(terms, fields)
+    if not parts or len(parts) < len(fields):
         return [*terms]
 
     def keys(row: Row, held: IndexField) -> Matches:
-        values = [_stored_values(field, term, row) for field, term in parts]
-        if prod(map(len, values)) > KEYS_MAX:
-            raise EvaluationFailed("too many keys")
-        return Matches([*map(derived_key, product(*values))], [])
+        return Matches([*map(derived_key, combinations(fields, parts, row))], [])
 
-    text = " AND ".join(term.text for _, term in parts)
-    slots = frozenset().union(*(term.slots for _, term in parts))
-    return [*terms, Term(KEY, text, slots, keys, is_single=all(term.is_single for _, term in parts))]
+    text = " AND ".join(term.text for term in parts)
+    slots = frozenset().union(*(term.slots for term in parts))
+    is_single, is_listed = all(term.is_single for term in parts), shared_tuples(parts) is not None
+    return [*terms, Term(KEY, text, slots, keys, is_single=is_single, is_listed=is_listed)]
+
+
+def terms_on(terms: Sequence[Term], field: Field) -> list[Term]:
+    path = [folded(field.name)]
+    return [each for each in terms if [*map(folded, each.path)] == path]
+
+
+def equalities(terms: Sequence[Term], fields: Sequence[Field]) -> list[Term]:
+    """The most selective equality on each of the first `fields`, up to a field without one."""
+    found = ([each for each in terms_on(terms, field) if each.values is not None] for field in fields)
+    return [max(equal, key=lambda each: each.is_single) for equal in takewhile(bool, found)]
+
+
+def combinations(fields: Sequence[Field], parts: Sequence[Term], row: Row) -> list[tuple[str | int, ...]]:
+    """The stored values that the equalities `parts` allow in the first `fields`. Raises EvaluationFailed."""
+    found: list[tuple[str | int, ...]] = []
+    for terms in for_each_tuple(parts, row):
+        values = [_stored_values(field, term, row) for field, term in zip(fields, terms, strict=False)]
+        if len(found) + prod(map(len, values)) > KEYS_MAX:
+            raise EvaluationFailed("too many keys")
+        found += product(*values)
+    return found
+
+
+def held_as(field: Field) -> IndexField:
+    """How comparisons treat the values of a primary key field."""
+    return _HELD.get(field.type, _PLAIN)
 
 
 def _stored_values(field: Field, term: Term, row: Row) -> list[str | int]:
@@ -74,7 +95,7 @@ def _stored_values(field: Field, term: Term, row: Row) -> list[str | int]:
 
     Raises EvaluationFailed for a value of another type: the query then scans, and refuses it.
     """
-    matches = term.values and term.values(row, _HELD.get(field.type, _PLAIN))
+    matches = term.values and term.values(row, held_as(field))
     if not matches or matches.spans:
         raise EvaluationFailed("a value has several forms")
     try:

@@ -12,6 +12,7 @@ from itertools import repeat
 from operator import add, itemgetter
 from typing import NamedTuple
 
+from stele.query.bind.dialect import Rewrite
 from stele.query.bind.scope import Scope, Variable, bound
 from stele.query.errors import EvaluationFailed
 from stele.query.execute import joins
@@ -35,6 +36,7 @@ from stele.query.plan.join_order import (
 )
 from stele.query.plan.journal import JournalTable, is_descending, walk_of
 from stele.query.plan.journal_authors import authors_of
+from stele.query.plan.key_prefixes import prefix_terms
 from stele.query.plan.key_reading import Ends, KeyReading
 from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
@@ -507,7 +509,10 @@ class SourcePlanner:
         Skipped for history(), whose revisions may have been written before the primary key was declared.
         """
         past = self._past_tables.get(table)
-        return with_key_term(terms, None if past and past.is_history else self.binder.declarations.get(table))
+        declaration = None if past and past.is_history else self.binder.declarations.get(table)
+        if Rewrite.KEY_PREFIX in self.dialect.rewrites:
+            terms = [*terms, *prefix_terms(terms, declaration, self._indexes.get(table, ()))]
+        return with_key_term(terms, declaration)
 
     def _index_matches(self, table: str, terms: Terms, scope: Scope) -> list[IndexMatch]:
         """A matcher for each provable index of a table. Empty for past states, which these indexes lack."""

@@ -8,8 +8,10 @@ again on the documents.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import NamedTuple
 
+from stele.query.bind.dialect import Rewrite
 from stele.query.bind.inference import type_of
 from stele.query.bind.scope import Scope, Variable, holders, key_slot
 from stele.query.errors import EvaluationFailed
@@ -19,6 +21,7 @@ from stele.query.execute.type_checks import may_misorder
 from stele.query.syntax.schema import COMPUTED, computed_path
 from stele.query.syntax.tree import (
     Call,
+    Collection,
     Field,
     In,
     Index,
@@ -38,7 +41,8 @@ from stele.query.values.model import Value, as_time, is_known, plain
 from stele.query.values.number_texts import is_number_text
 from stele.query.values.order import MIRRORED, TAKING_TEXTS
 from stele.query.values.ranges import Span
-from stele.query.values.static_types import NUMBERS, TIMES
+from stele.query.values.rows import rows_in
+from stele.query.values.static_types import NUMBERS, TIMES, coercion
 from stele.query.values.timestamps import Timestamp
 from stele.query.values.wrong_types import UNKNOWN_TYPES
 
@@ -71,6 +75,16 @@ class FieldPath(NamedTuple):
     """The path as (name, is_quoted) pairs. Quoted names are case-sensitive, although indexes ignore case."""
 
 
+Tuples = Callable[[Row], list[list[Value]]]
+
+
+class TupleColumn(NamedTuple):
+    """A column of a list of `tuples`, which all its columns share. `term` is its equality in one tuple."""
+
+    tuples: Tuples
+    term: Callable[[Sequence[Value]], Term]
+
+
 class Term(NamedTuple):
     """An indexable condition on one field.
 
@@ -89,6 +103,9 @@ class Term(NamedTuple):
     others: Spans = lambda row, held: []
     is_single: bool = False
     """Whether the condition fixes the field to one value. An index may hold that value in several forms."""
+    column: TupleColumn | None = None
+    is_listed: bool = False
+    """Whether each value is looked up, however many there are."""
 
 
 _FITTING: dict[str, frozenset[type]] = {
@@ -131,6 +148,7 @@ class Terms:
 
     def of(self, conditions: Sequence[Condition]) -> list[Term]:
         terms = [term for node, scope in conditions for term in self._terms(node, scope)]
+        terms.sort(key=lambda each: each.column is None)  # Of two lists on a field, the first is looked up.
         return [self._of_tested_type(each, conditions) for each in terms] if terms else terms
 
     def _of_tested_type(self, term: Term, conditions: Sequence[Condition]) -> Term:
@@ -231,6 +249,8 @@ class Terms:
             case Operation(operator=operator, operands=(left, right)) if operator in MIRRORED:
                 yield from self._comparison(operator, left, right, scope)
                 yield from self._comparison(MIRRORED[operator], right, left, scope)
+            case In(operand=Collection(is_row=True, items=columns)):
+                yield from self._row_among(columns, node.collection, scope)
             case In():
                 yield from self._among(node, scope)
             case Like():
@@ -292,6 +312,45 @@ class Terms:
                 return found if isinstance(found, list) else []
 
             yield self._equality(node.operand, field, f"{self._name(field)} IN ?", slots, values)
+
+    def _row_among(self, columns: Sequence[Node], collection: Node, scope: Scope) -> Iterator[Term]:
+        """The terms of `(a, b) IN …`. It fails at any row with a wrong type, even one that is not listed."""
+        types = [*map(type_of, columns)] if self._finds_others else []
+        if Rewrite.TUPLE_SET not in self._dialect.rewrites or not all(each.is_declared for each in types):
+            return
+        if not any(self.field(each, scope) for each in columns):
+            return
+        if (operand := self.operand(collection, scope, self._compiler.candidates)) is None:
+            return
+        evaluate, slots = operand
+        checks = [(_FITTING.get(each.kind, UNKNOWN_TYPES), coercion(each) or plain) for each in types]
+
+        def tuples(row: Row) -> list[list[Value]]:
+            found = rows_in(given) if isinstance(given := evaluate(row), list) else [[]]
+            for each in found:
+                fit = (
+                    type(taken(value)) in fitting
+                    for value, (fitting, taken) in zip(each, checks, strict=False)
+                )
+                if len(each) != len(columns) or not all(fit):
+                    raise EvaluationFailed("IN needs rows of the same length and types")
+            return found
+
+        yield from self._columns(columns, tuples, " IN ?", slots, scope)
+
+    def _columns(
+        self, columns: Sequence[Node], tuples: Tuples, test: str, slots: frozenset[int], scope: Scope
+    ) -> Iterator[Term]:
+        """Yield an equality for each column of a list of tuples that is a field of this source."""
+
+        def term_of(place: int, field: FieldPath) -> Term:
+            equality = partial(self._equality, columns[place], field, f"{self._name(field)}{test}", slots)
+            column = TupleColumn(tuples, lambda values: equality(lambda row: [values[place]]))
+            return equality(lambda row: [each[place] for each in tuples(row)])._replace(column=column)
+
+        for place, each in enumerate(columns):
+            if (field := self.field(each, scope)) is not None:
+                yield term_of(place, field)
 
     def _equality(
         self,
@@ -369,6 +428,10 @@ class Terms:
 
         For example, `(a = 1 AND b = 3) OR a = 2` yields the equivalent of `a IN (1, 2)`.
         """
+        if (listed := self._compiler.tuple_set(chain(node), scope)) is not None:
+            tuples = listed.values(partial(self._compiler.compile, scope=scope))
+            yield from self._columns(listed.columns, tuples, "=?", frozenset(), scope)
+            return
         first, *others = [list(self._terms(each, scope)) for each in chain(node)]
         for one in first:
             same = [next((each for each in terms if each.path == one.path), None) for terms in others]

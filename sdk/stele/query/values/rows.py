@@ -8,9 +8,10 @@ from __future__ import annotations
 from typing import Any
 
 from stele.query.errors import EvaluationFailed
-from stele.query.values.model import MISSING, Binary, Value, is_known, unknown
+from stele.query.values.model import MISSING, Binary, Value, unknown
 from stele.query.values.operators import OF_JSON, both, either, negate
 from stele.query.values.order import as_typed, order_key
+from stele.query.values.tuple_index import TupleIndex
 
 _Equal = Binary
 
@@ -56,9 +57,17 @@ def _are_rows(values: list[Value]) -> bool:
     return bool(values) and all(isinstance(each, list) for each in values)
 
 
-def _key(row: list[Value]) -> object:
-    """A hash key for a row. A string that spells a time or number hashes like that time or number."""
-    return order_key([*map(as_typed, row)])
+def _key(value: Value) -> object:
+    """A hash key for a value. A string that spells a time or number hashes like that time or number."""
+    return order_key(as_typed(value))
+
+
+def rows_in(elements: list[Value]) -> list[list[Value]]:
+    """The rows on the right side of `(a, b) IN (…)`."""
+    if len(elements) == 1 and isinstance(elements[0], list) and _are_rows(elements[0]):
+        (elements,) = elements  # `(a, b) IN (?)` with a list
+    # `(a, b) IN (?, ?)` may have two rows, or the values of one.
+    return elements if not elements or _are_rows(elements) else [elements]
 
 
 class RowMembers:
@@ -66,20 +75,13 @@ class RowMembers:
 
     def __init__(self, elements: list[Value]) -> None:
         self.elements = elements
-        if len(elements) == 1 and isinstance(elements[0], list) and _are_rows(elements[0]):
-            (elements,) = elements  # `(a, b) IN (?)` with a list
-        # `(a, b) IN (?, ?)` may have two rows, or the values of one.
-        self._rows = elements if not elements or _are_rows(elements) else [elements]
-        self._unclear = [each for each in self._rows if not all(map(is_known, each))]
-        self._known: dict[object, list[Any]] = {}
-        for each in self._rows:
-            if all(map(is_known, each)):
-                self._known.setdefault(_key(each), []).append(each)
+        self._rows = rows_in(elements)
+        self._index = TupleIndex(self._rows, _key)
         self._lengths = set(map(len, self._rows))
         self._kinds = {tuple(map(type, each)): each for each in self._rows}
 
     def has(self, row: list[Value], equal: _Equal) -> Value:
-        """Evaluate `row IN (…)`, by a hash lookup if the row has no nulls.
+        """Evaluate `row IN (…)` by a hash lookup.
 
         Raises EvaluationFailed if the rows differ in length.
         """
@@ -88,12 +90,9 @@ class RowMembers:
         same = comparison("=", equal)
         for each in self._kinds.values():
             same(row, each)  # Raises if the dialect refuses to compare these types.
-        rows = self._rows
-        if all(map(is_known, row)):
-            rows = [*self._known.get(_key(row), ()), *self._unclear]
         found: Value = False
-        for each in rows:
-            found = either(found, same(row, each))
-            if found is True:
-                break
+        for group in self._index.matches(row):
+            # The rows of a group have the same nulls, so all that may be equal give the same result.
+            results = (same(row, self._rows[place]) for place in group)
+            found = either(found, next((each for each in results if each is not False), False))
         return found
