@@ -174,7 +174,8 @@ class Refreshing:
         for table, key, is_shared, may_wait in sorted(found.locks, key=lambda each: not each[2]):
             rows[view.ledger_id, table, key] = is_shared, may_wait  # The stronger lock comes last.
         for table, key in sorted([(each.table, each.key) for each in found.writes]):
-            rows[view.ledger_id, table, key] = False, True
+            _, may_wait = rows.get(row := (view.ledger_id, table, key), (False, True))
+            rows[row] = False, may_wait
         # The check of a unique value has looked it up. A lock makes a duplicate wait, and then fail.
         looked_up = {(each.table, each.index, each.low) for each in reads if each.index}
         for table in {each.table for each in found.writes} if looked_up else ():

@@ -13,7 +13,6 @@ them, mainly if:
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import replace
 from typing import NamedTuple
 
 from stele.format.index_keys import Range
@@ -25,10 +24,8 @@ from stele.query.plan.index_entries import disjoint
 from stele.query.plan.index_reading import IndexedTable, watch_all
 from stele.query.plan.terms import is_quoted
 from stele.query.plan.totals import is_summarized
-from stele.query.plan.used_fields import only_reads
 from stele.query.syntax.schema import path_of
-from stele.query.syntax.tree import Aggregate, Node, Select, Source
-from stele.query.syntax.tree import Column as ResultColumn
+from stele.query.syntax.tree import Aggregate, Node
 from stele.query.values.indexed import Contents, IndexField
 from stele.query.values.model import Value, is_known, is_number
 from stele.query.values.number_texts import is_number_text
@@ -138,20 +135,6 @@ class EntryMatch(IndexMatch):
     def _contents(self, place: int, row: Row) -> Contents:
         field: IndexField = row[0].tables[self._table].indexes.fields(self.index.name)[place]
         return field.contents(False)
-
-
-def flattened_count(node: Select) -> Select:
-    """Rewrite `SELECT COUNT(*) FROM (SELECT a FROM t WHERE …)`, which ORMs send, as a count of `t`."""
-    match node:
-        case Select(
-            columns=(ResultColumn(expression=count),), source=Source(Select() as inner, unpivot=False)
-        ):
-            is_count = count == Aggregate("COUNT", None) and node == Select(node.columns, node.source)
-            is_plain = inner == Select(inner.columns, inner.source, where=inner.where, order=inner.order)
-            sorts = tuple([ResultColumn(each.expression) for each in inner.order])
-            if is_count and is_plain and inner.source and only_reads(inner.columns) and only_reads(sorts):
-                return replace(node, source=inner.source, where=inner.where)
-    return node
 
 
 def _text_bound(contents: Contents, operator: str, text: str) -> str:

@@ -23,7 +23,6 @@ from stele.query.execute.suspects import clearing_suspects
 from stele.query.execute.windows import windowed
 from stele.query.plan.aliases import AliasCheck
 from stele.query.plan.explain import Steps
-from stele.query.plan.index_counts import flattened_count
 from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.join_order import implied_by
 from stele.query.plan.key_order import (
@@ -35,6 +34,7 @@ from stele.query.plan.key_order import (
 )
 from stele.query.plan.key_reading import Ends
 from stele.query.plan.rewrites.driver import rewritten
+from stele.query.plan.rewrites.early_stop import up_to_first_row
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
 from stele.query.plan.used_fields import only_copies, only_reads, used_fields
 from stele.query.syntax.schema import Index
@@ -114,7 +114,7 @@ class QueryPlanner:
         self._aliases = AliasCheck(
             binder, lambda *query: self._new_planner(Steps(), present, past_tables).query(*query).values
         )
-        self._subqueries: dict[tuple[int, int], tuple[Evaluate, Uses, Node, Scope]] = {}
+        self._subqueries: dict[tuple[int, int, bool], tuple[Evaluate, Uses, Node, Scope]] = {}
 
     def statement(self, node: Select | SetOperation, scope: Scope) -> Query:
         """Plan a query that is a whole statement, so that it reads only the fields that it uses."""
@@ -122,12 +122,16 @@ class QueryPlanner:
             self.sources.used_fields = used_fields(node, scope)
         return self.query(node, scope)
 
-    def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
-        """Compile a subquery, with caching, because index selection compiles conditions a second time."""
-        place = id(node), id(scope)
+    def subquery(self, node: Select | SetOperation, scope: Scope, is_tested: bool = False) -> Evaluate:
+        """Compile a subquery, with caching, because index selection compiles conditions a second time.
+
+        `is_tested`: it is the argument of EXISTS.
+        """
+        place = id(node), id(scope), is_tested
         if place not in self._subqueries:
             # The entry also holds node and scope, so that their ids cannot be reused.
-            evaluate, uses = self.compiler.tracked(node, scope, self._subquery)
+            query = up_to_first_row(node, self.binder) if is_tested else node
+            evaluate, uses = self.compiler.tracked(query, scope, self._subquery)
             self._subqueries[place] = (evaluate, uses, node, scope)
         evaluate, uses, _, _ = self._subqueries[place]
         self.compiler.uses.add(uses)
@@ -148,8 +152,7 @@ class QueryPlanner:
         if self._former:
             return self._with_former_indexes(node, scope)
         if isinstance(node, Select):
-            node = rewritten(node, scope, self.sources)
-            return self._select(flattened_count(node) if self.dialect.flattens_counts else node, scope)
+            return self._select(rewritten(node, scope, self.sources), scope)
         if node.recursion is not None:
             return self._recursion(node, node.recursion, scope)
         return self._set_operation(node, scope)
