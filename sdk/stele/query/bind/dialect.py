@@ -84,6 +84,9 @@ class Dialect:
 
     # Names.
 
+    has_resolved_names: bool = False
+    """Each name is tied to its source before planning, so an expression can move to another query."""
+
     defers_outer_names: bool = False
     """Decide at run time, from the documents, if a name in a subquery means an inner or an outer field."""
 
@@ -97,9 +100,6 @@ class Dialect:
 
     counts_reads: bool = False
     """A run reports how many rows it has read, so COUNT(*) reads them all."""
-
-    flattens_counts: bool = False
-    """COUNT(*) over a plain subquery counts its source. PartiQL's receipts and warnings need the rows."""
 
     rewrites: frozenset[Rewrite] = frozenset()
     """Empty for a statement with a receipt, which holds only the ranges that the plain plan reads."""
@@ -233,7 +233,7 @@ _ION = Dialect(
 
 POSTGRES = Dialect(
     operators=BINARY,
-    flattens_counts=True,
+    has_resolved_names=True,
     converts_texts=False,
     overloads_operators=False,
     keeps_last_extreme=True,

@@ -143,7 +143,9 @@ def of_parts(parts: Sequence[Holds], *, is_any: bool = False) -> Holds:
 class Compiler:
     """Compiles bound expressions to functions of a row. `subquery` plans a nested query."""
 
-    def __init__(self, binder: Binder, subquery: Callable[[Select | SetOperation, Scope], Evaluate]) -> None:
+    def __init__(
+        self, binder: Binder, subquery: Callable[[Select | SetOperation, Scope, bool], Evaluate]
+    ) -> None:
         self.binder = binder
         self.dialect = binder.dialect
         self._subquery = subquery
@@ -243,10 +245,10 @@ class Compiler:
     def unwrapped(self, evaluate: Evaluate) -> Evaluate:
         return (lambda row: plain(evaluate(row))) if self.dialect.has_exact_values else evaluate
 
-    def collection(self, node: Node, scope: Scope) -> Evaluate:
-        """As `compile`, but a query yields all its rows instead of a single value."""
+    def collection(self, node: Node, scope: Scope, *, is_tested: bool = False) -> Evaluate:
+        """As `compile`, but a query yields all its rows; perhaps only one if it `is_tested` by EXISTS."""
         if isinstance(node, (Select, SetOperation)):
-            return self._subquery(node, scope)
+            return self._subquery(node, scope, is_tested)
         return self.compile(node, scope, Role.COLLECTION)
 
     def candidates(self, node: Node, scope: Scope) -> Evaluate:
@@ -680,7 +682,8 @@ class Compiler:
         overload = overloads.called(self.binder, node, function)
         if function.defaults_to_now and not node.arguments:
             return lambda row: overload.compute(row[0].context.now)
-        compile_ = self.collection if overloads.takes_query(node) else self.single
+        of_query = partial(self.collection, is_tested=node.function == "EXISTS")
+        compile_ = of_query if overloads.takes_query(node) else self.single
         if node.function in ("GREATEST", "LEAST") and may_misorder(self.binder, node.arguments, scope):
             overload = overload._replace(compute=_extreme(overload.compute, node.function == "GREATEST"))
         return _applied(overload, [compile_(each, scope) for each in node.arguments])

@@ -26,7 +26,7 @@ def is_harmless(node: object, binder: Binder) -> bool:
         if isinstance(each, tuple):
             rest += each
         elif isinstance(each, tree.Node):
-            parts = _parts(each) if binder.dialect.flattens_counts else _parts_in_partiql(each)
+            parts = _parts(each) if binder.dialect.has_resolved_names else _parts_in_partiql(each)
             if parts is None and not _is_constant(each):
                 return False
             rest.append(parts)

@@ -43,7 +43,7 @@ MERGES_MAX = 16
 
 
 def merged_subqueries(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
-    for _ in range(MERGES_MAX if planner.dialect.flattens_counts else 0):
+    for _ in range(MERGES_MAX if planner.dialect.has_resolved_names else 0):
         merges = (_merged(node, *each, scope, planner) for each in _subqueries(node.source))
         if (found := next(filter(None, merges), None)) is None:
             break

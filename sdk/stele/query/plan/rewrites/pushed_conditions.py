@@ -40,7 +40,7 @@ from stele.query.syntax.tree import (
 
 def pushed_conditions(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
     binder = planner.binder
-    if not binder.dialect.flattens_counts:
+    if not binder.dialect.has_resolved_names:
         return node
     if node.group and node.having is not None and is_harmless(node, binder):
         keys = [each.expression for each in node.group]

@@ -30,7 +30,7 @@ def pushed_limit(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
     keeps_rows = node == Select(node.columns, source, order=node.order, limit=node.limit, offset=node.offset)
     if not keeps_rows or aggregates_of(node) or has_query((node.limit, node.offset)):
         return node
-    is_movable = all(planner.dialect.flattens_counts and reads_only(each, source) for each in node.order)
+    is_movable = all(planner.dialect.has_resolved_names and reads_only(each, source) for each in node.order)
     if not is_movable or not is_harmless(node, planner.binder):
         return node
     bounds = (node.limit,) if node.offset is None else (node.limit, node.offset)
