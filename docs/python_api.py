@@ -47,7 +47,7 @@ LOW_LEVEL_MEMBERS = {
     ),
     "stele.client.Ledger": "import_blocks import_qldb next_version prove_erasures proved_table set_move",
     "stele.client.Transaction": (
-        "begin_with_key path prepare_snapshot run_statement send_rollback send_statement"
+        "begin_with_key path prepare_snapshot run_statement run_writes send_rollback send_statement"
     ),
     "stele.client.TrustPolicy": "chosen key_of of policy_of",
     "stele.hardware.HardwareKey": "make_seed private_bytes private_bytes_raw seed",

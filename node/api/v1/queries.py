@@ -15,7 +15,7 @@ from msgspec import Meta
 from node import limits
 from node.access.roles import ANONYMOUS
 from node.api.edge.answers import WholeAnswer
-from node.api.edge.bodies import Bodies, document_problem
+from node.api.edge.bodies import Bodies, StructType, document_problem
 from node.api.edge.context import CONTEXT, sent_context
 from node.api.edge.gate import Gate
 from node.api.edge.parameters import TimedQuery, ViewQuery, field_problem
@@ -206,11 +206,14 @@ async def answer_description(
 
 
 async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple[Body, bytes]:
-    """Read a statement's request body; return it decoded and as canonical JSON.
+    """Read a statement's request body; return it decoded and as canonical JSON. Raises Problem."""
+    body, canonical = await parse_exactly(call, bodies, kind)
+    check_dialect(call, body)
+    return body, canonical
 
-    Numeric parameters keep all their digits. Raises Problem if a field does not fit the statement's dialect.
-    """
-    body, canonical = await _parsed(call, bodies, kind)
+
+def check_dialect(call: Call, body: QueryBody) -> None:
+    """Note the dialect of a statement. Raises Problem if a field does not fit it."""
     call.is_postgres = body.dialect == DIALECT
     of_postgres = "parameter_types", "time_zone", "interval_style", "numbers"
     for name in ("types", "strict") if call.is_postgres else of_postgres:
@@ -220,10 +223,10 @@ async def parse_statement(call: Call, bodies: Bodies, kind: type[Body]) -> tuple
         raise Problem(
             "invalid-field", "parameters must be texts or nulls in this dialect", field="parameters"
         )
-    return body, canonical
 
 
-async def _parsed(call: Call, bodies: Bodies, kind: type[Body]) -> tuple[Body, bytes]:
+async def parse_exactly(call: Call, bodies: Bodies, kind: type[StructType]) -> tuple[StructType, bytes]:
+    """As `Bodies.parse`, but numbers keep all their digits."""
     try:
         return await bodies.parse(call, kind)
     except Problem as problem:

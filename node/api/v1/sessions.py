@@ -74,7 +74,7 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/sessions")
 
 _DOCUMENT = "/{tx}/tables/{table}/documents/{key}"
 
-_STEP = Header(
+STEP = Header(
     "Stele-Step",
     "A number that grows with each request of the transaction. A request that repeats one ends the "
     "transaction instead of writing twice: browsers resend requests whose connection breaks.",
@@ -87,6 +87,21 @@ _PROPOSED_ID = Header(
     "The id for the transaction: a random UUID version 7. If it is taken, the node chooses another.",
     "^[0-9a-f]{12}7[0-9a-f]{3}[89ab][0-9a-f]{15}$",
     "019b76daa8007c3d9e1f0a2b3c4d5e6f",
+)
+
+STATEMENT_PROBLEMS = (
+    "session-unknown",
+    "session-expired",
+    "table-unknown",
+    "table-dropped",
+    "transaction-too-large",
+    "constraint-violation",
+    "write-once",
+    "unique-violation",
+    "rule-refused",
+    "check-incomplete",
+    "query-invalid",
+    "query-too-large",
 )
 
 
@@ -190,11 +205,11 @@ class OpenTransactions:
 
         This keeps a resent request from writing twice. Raises SessionUnknown, Problem.
         """
-        step = call.header(_STEP.name)
-        if step is None or _STEP not in call.route.headers:
+        step = call.header(STEP.name)
+        if step is None or STEP not in call.route.headers:
             return
-        if not re.fullmatch(_STEP.pattern, step):
-            raise Problem("invalid-header", f"{_STEP.name} must have 1 to 15 digits", field=_STEP.name)
+        if not re.fullmatch(STEP.pattern, step):
+            raise Problem("invalid-header", f"{STEP.name} must have 1 to 15 digits", field=STEP.name)
         if int(step) <= transaction.step:
             self.sessions.end(self.id_of(call))
             raise SessionUnknown(self.id_of(call))
@@ -405,7 +420,7 @@ async def list_session_documents(
     _DOCUMENT,
     {204: "The transaction has written the document."},
     permission="write",
-    headers=(_STEP,),
+    headers=(STEP,),
     body=DOCUMENT_BODY,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     problems=("session-unknown", "session-expired", "transaction-too-large", "constraint-violation"),
@@ -426,7 +441,7 @@ async def put_session_document(
     _DOCUMENT,
     "The document as the transaction has updated it.",
     permission="write",
-    headers=(_STEP,),
+    headers=(STEP,),
     body=schemas.ChangeBody,
     body_size_bytes_max=limits.DOCUMENT_SIZE_BYTES_MAX,
     problems=(
@@ -467,7 +482,7 @@ async def patch_session_document(
     _DOCUMENT,
     {204: "The transaction has deleted the document."},
     permission="write",
-    headers=(_STEP,),
+    headers=(STEP,),
     work_timeout_s=limits.QUERY_TIMEOUT_S,
     problems=(
         "session-unknown",
@@ -501,7 +516,7 @@ async def delete_session_document(
     {204: "The writes since the savepoint are undone."},
     permission="verify",
     by_table=True,
-    headers=(_STEP,),
+    headers=(STEP,),
     body=RollbackBody,
     problems=("session-unknown", "session-expired", "not-found"),
 )
@@ -622,25 +637,12 @@ async def abort_session(call: Call, query: LedgerQuery, transactions: OpenTransa
     "All rows.",
     permission="verify",
     by_table=True,
-    headers=(_STEP,),
+    headers=(STEP,),
     content=Content(NDJSON),
     body=QueryBody,
     body_size_bytes_max=2 * limits.QUERY_SIZE_BYTES_MAX,
     work_timeout_s=limits.QUERY_SLOT_TIMEOUT_S + limits.QUERY_TIMEOUT_S,
-    problems=(
-        "session-unknown",
-        "session-expired",
-        "table-unknown",
-        "table-dropped",
-        "transaction-too-large",
-        "constraint-violation",
-        "write-once",
-        "unique-violation",
-        "rule-refused",
-        "check-incomplete",
-        "query-invalid",
-        "query-too-large",
-    ),
+    problems=STATEMENT_PROBLEMS,
 )
 async def query_session(
     call: Call,

@@ -113,6 +113,7 @@ class BlockingTransaction(Bridged):
     put = _blocking_write(Transaction.put)
     update = _blocking_write(Transaction.update)
     delete = _blocking_write(Transaction.delete)
+    run_writes = _blocking_write(Transaction.run_writes)
     scan = blocking_iterator(Transaction.scan)
     tables = blocking(Transaction.tables)
     commit = blocking(Transaction.commit)

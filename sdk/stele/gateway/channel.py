@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import ssl
+from collections.abc import Iterator
+from contextlib import suppress
 
 from pygwire.messages import BackendMessage, ErrorResponse, NoticeResponse
 
@@ -21,6 +23,17 @@ _ERROR_LENGTH_MAX = 4_096
 
 class Disconnected(Exception):
     """The client has gone, or accepts no more output."""
+
+
+def _messages_in(held: bytearray) -> Iterator[tuple[str, bytes, int]]:
+    start = 0
+    while True:
+        content_start = start + _HEADER_SIZE_BYTES
+        end = start + 1 + int.from_bytes(held[start + 1 : content_start])
+        if not content_start <= end <= len(held):
+            return
+        yield chr(held[start]), bytes(held[content_start:end]), end
+        start = end
 
 
 class Channel:
@@ -109,6 +122,18 @@ class Channel:
             if not is_valid(kind, bytes(self._input[content_start:end])):
                 return False
             start, may_wait = end, may_wait and kind == "C"
+
+    async def arrived(self) -> Iterator[tuple[str, bytes, int]]:
+        """The kind, content and end of the next messages that are complete already. They stay unread."""
+        if self._input[:1] in (b"", b"B") and len(self._input) < _READ_SIZE_BYTES:
+            with suppress(TimeoutError, Disconnected):  # A later read finds the end of the connection again.
+                async with asyncio.timeout(0):
+                    await self._read()
+        return _messages_in(self._input)
+
+    def drop(self, size_bytes: int) -> None:
+        """Discard messages that `arrived` has shown."""
+        del self._input[:size_bytes]
 
     async def skip_oversized(self) -> Refusal | None:
         """Discard the next message if it is too large, and return the error for it."""

@@ -28,10 +28,12 @@ from stele.gateway.kinds import Kind
 from stele.gateway.limits import SMALL_SIZE_BYTES
 from stele.gateway.messages import decode, text_of
 from stele.gateway.metrics import Metrics
-from stele.gateway.prepared import Columns, Portal
+from stele.gateway.pipelines import pipelined
+from stele.gateway.prepared import Columns, Portal, Prepared
 from stele.gateway.scanning import split
 from stele.gateway.session import Session
 from stele.wire.postgres import OUTCOME_UNKNOWN
+from stele.wire.transactions import BATCH_S
 
 _COPYING = "dcf"
 """The type bytes of CopyData, CopyDone and CopyFail.
@@ -156,7 +158,11 @@ class Conversation:
             case pg.Describe(_, name):
                 await self._describe_portal(name)
             case pg.Execute(name, rows_max):
+                portal = self._registry.portal(name)
+                is_new = portal.batches is None
                 await self._execute(name, rows_max)
+                if is_new and self._executor.may_batch(portal.statement):
+                    await self._execute_pipelined()
             case pg.Close(target, name):
                 if target == "S":
                     self._registry.close_statement(name)
@@ -174,9 +180,9 @@ class Conversation:
         if not self._session.transactions.in_block:
             await self._session.transactions.end(commit=True)
 
-    def _interruptible(self) -> AbstractAsyncContextManager[None]:
+    def _interruptible(self, extra_s: float = 0.0) -> AbstractAsyncContextManager[None]:
         timeout_s = self._session.settings.duration_s("statement_timeout")
-        return self._session.cancellation.statement(timeout_s, self._channel.has_left)
+        return self._session.cancellation.statement(timeout_s and timeout_s + extra_s, self._channel.has_left)
 
     async def _query(self, text: str) -> None:
         self._registry.close_statement("")
@@ -223,27 +229,44 @@ class Conversation:
 
     async def _bind(self, message: pg.Bind) -> None:
         prepared = self._registry.statement(message.statement)
-        self._offset, oids, values = prepared.offset, prepared.parameter_oids, message.param_values
+        self._offset, oids = prepared.offset, prepared.parameter_oids
         self._executor.check_runnable(prepared)
-        if len(values) != len(oids):
-            raise Refusal(
-                PROTOCOL_VIOLATION,
-                f"bind message supplies {len(values)} parameters, but prepared statement "
-                f'"{message.statement}" requires {len(oids)}',
-            )
-        formats = _formats(message.param_formats, len(values), "parameters")
+        formats = _parameter_formats(prepared, message)
         is_untyped = any(code and not oid for code, oid in zip(formats, oids, strict=True))
         if prepared.columns is None and (is_untyped or message.result_formats not in ([], [0], [1])):
             async with self._interruptible():
                 await self._executor.describe(prepared)
-        if prepared.columns:
-            _encoders(prepared.columns, message.result_formats)
-        texts = binary.bounded(map(_parameter, values, formats, oids))
-        portal = Portal(prepared, [*texts], message.result_formats)
-        if not message.portal:
+        await self._open_portal(message.portal, _portal_of(prepared, message))
+
+    async def _open_portal(self, name: str, portal: Portal) -> None:
+        if not name:
             await self._registry.close_portal("")
-        self._registry.add_portal(message.portal, portal)
+        self._registry.add_portal(name, portal)
         self._channel.send(pg.BindComplete())
+
+    async def _execute_pipelined(self) -> None:
+        """After a write, run the writes that have arrived behind it together, and answer each in its turn.
+
+        An error fails the transaction, and so also undoes the later writes that have run already.
+        """
+
+        def bind(message: pg.Bind) -> Portal | None:
+            prepared = self._registry.statement(message.statement)
+            return _portal_of(prepared, message) if self._executor.may_batch(prepared) else None
+
+        channel = self._channel
+        while writes := pipelined(await channel.arrived(), bind):
+            self._offset = writes[0].portal.statement.offset
+            async with self._interruptible(BATCH_S):  # The last write that begins has its whole time, too.
+                count = await self._executor.write_together([each.portal for each in writes])
+            for portal, is_described, rows_max, size_bytes in writes[:count]:
+                channel.drop(size_bytes)
+                await self._open_portal("", portal)
+                if is_described:
+                    await self._describe_portal("")
+                await self._execute("", rows_max)
+            if channel.is_full:
+                await channel.flush()
 
     async def _describe_statement(self, name: str) -> None:
         prepared = self._registry.statement(name)
@@ -357,6 +380,24 @@ class Conversation:
                 await channel.flush()
         self._metrics.rows.inc(count)
         return count
+
+
+def _parameter_formats(prepared: Prepared, message: pg.Bind) -> Sequence[int]:
+    if len(message.param_values) != len(prepared.parameter_oids):
+        raise Refusal(
+            PROTOCOL_VIOLATION,
+            f"bind message supplies {len(message.param_values)} parameters, but prepared statement "
+            f'"{message.statement}" requires {len(prepared.parameter_oids)}',
+        )
+    return _formats(message.param_formats, len(message.param_values), "parameters")
+
+
+def _portal_of(prepared: Prepared, message: pg.Bind) -> Portal:
+    formats = _parameter_formats(prepared, message)
+    if prepared.columns:
+        _encoders(prepared.columns, message.result_formats)
+    texts = binary.bounded(map(_parameter, message.param_values, formats, prepared.parameter_oids))
+    return Portal(prepared, [*texts], message.result_formats)
 
 
 def _formats(codes: Sequence[int], count: int, what: str) -> Sequence[int]:

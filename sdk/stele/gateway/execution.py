@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncGenerator, Sequence
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Iterator, Sequence
+from contextlib import aclosing, contextmanager, nullcontext
 from functools import partial
 
 from stele.client.errors import SteleError, counted
@@ -37,6 +37,7 @@ from stele.query.errors import QueryInvalid
 from stele.query.postgres.session import SESSION_FUNCTIONS
 from stele.query.postgres.statement import locks_table, parse, reads_table
 from stele.query.postgres.syntax import Query
+from stele.query.postgres.tokens import READING_COUNTERS, calls
 from stele.query.postgres.write_parser import Write
 from stele.wire import postgres as wire
 
@@ -258,13 +259,38 @@ class Executor:
         whole = partial(self._write_whole, portal, statement, is_alone=is_alone)
         if in_parts and portal.statement.kind is Kind.WRITE:
             return await SplitWrite(self._session, portal, statement).run(whole)
-        try:
+        with _advising_parts() if portal.statement.kind is Kind.WRITE else nullcontext():
             return await whole()
-        except SteleError as error:
-            if error.slug == "query-too-large" and portal.statement.kind is Kind.WRITE:
-                advice = f"{ADVICE}, except for a TRUNCATE and the cascades of one row"
-                raise Refusal(LIMIT_EXCEEDED, f"{error}; or {advice}") from error
-            raise
+
+    def may_batch(self, prepared: Prepared) -> bool:
+        """Whether a statement is a write that needs no step in the gateway after the write before it."""
+        return (
+            prepared.verb in ("INSERT", "UPDATE", "DELETE")
+            and prepared.columns is not None
+            and self._transactions.open_id is not None
+            and not (prepared.is_of_catalogue or self._settings.commits_in_parts)
+            and self._settings[COSIGNED] == "off"
+            and search_path.sees_public(self._settings["search_path"])
+            and not calls(prepared.text, READING_COUNTERS)
+        )
+
+    async def write_together(self, portals: Sequence[Portal]) -> int:
+        """Run the first of these writes, which directly follow another, and return how many have run.
+
+        Each portal then holds its result or error.
+        """
+
+        async def batches(outcome: Part | Exception) -> AsyncGenerator[Batch, None]:
+            if isinstance(outcome, Exception):
+                with _advising_parts():
+                    raise outcome
+            yield self._batch(outcome)
+
+        writes = [self._statement(each.statement, each.parameters) for each in portals]
+        outcomes = await self._transactions.write_together(writes)
+        for portal, outcome in zip(portals, outcomes, strict=False):
+            portal.batches = batches(outcome)
+        return len(outcomes)
 
     async def _write_whole(self, portal: Portal, statement: Statement, *, is_alone: bool) -> Part:
         transactions, defines = self._transactions, portal.statement.kind is Kind.DEFINITION
@@ -312,6 +338,17 @@ class Executor:
                 raise
             prepared.is_of_catalogue = False
             return None
+
+
+@contextmanager
+def _advising_parts() -> Iterator[None]:
+    try:
+        yield
+    except SteleError as error:
+        if error.slug == "query-too-large":
+            advice = f"{ADVICE}, except for a TRUNCATE and the cascades of one row"
+            raise Refusal(LIMIT_EXCEEDED, f"{error}; or {advice}") from error
+        raise
 
 
 def _classified(text: str, offset: int) -> Prepared:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, Callable, Mapping
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 
 from pygwire import TransactionStatus
@@ -244,7 +244,7 @@ class Transactions:
             if error.slug != "transaction-too-large" or not had_statements:
                 raise
             if not self._settings.commits_in_parts:
-                raise Refusal(LIMIT_EXCEEDED, f"{error}; split the transaction, or {ADVICE}") from error
+                raise _refusal_of_size(error) from error
             await self.make_room(error)
             return await self._write(statement)
 
@@ -257,6 +257,16 @@ class Transactions:
         if first_word(statement.text) in DEFINING:
             self.has_defined, self._tables = True, None
         return part
+
+    async def write_together(self, writes: Sequence[Statement]) -> list[Part | SteleError | Refusal]:
+        """As `PostgresTransaction.run_writes`. The write before these has set any savepoint."""
+        found: list[Part | SteleError | Refusal] = [*await self.of_ledger().run_writes(writes)]
+        for each in found:
+            if isinstance(each, Part):
+                self._uncommitted.note(each.tag or "")
+            elif isinstance(each, SteleError) and each.slug == "transaction-too-large":
+                found[-1] = _refusal_of_size(each)
+        return found
 
     async def write_part(self, statement: Statement) -> Part:
         """Commit the transaction so far, and then this statement by itself. For stele.commit_in_parts."""
@@ -345,6 +355,10 @@ class Transactions:
                 self._savepoints.unmark(mark.number)
         if savepoint.writes != self._written:
             self._not_undone = self._not_undone or reason or f"{COMMIT_IN_PARTS} has ended a part since then"
+
+
+def _refusal_of_size(error: SteleError) -> Refusal:
+    return Refusal(LIMIT_EXCEEDED, f"{error}; split the transaction, or {ADVICE}")
 
 
 def _refusal_of_rollback(reason: str) -> Refusal:

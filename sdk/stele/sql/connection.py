@@ -304,12 +304,8 @@ class Cursor:
         self._check_open()
         self._reset()
         with self.connection._executing(operation):
-            if isinstance(parameters, str | bytes) or not isinstance(parameters or (), Sequence):
-                raise ProgrammingError(
-                    "parameters must be a tuple or list, with a value for each question mark"
-                )
-            has_rows = _has_rows(operation)
-            table = self.connection._run(operation, parameters or (), has_rows=has_rows)
+            parameters, has_rows = _checked(parameters), _has_rows(operation)
+            table = self.connection._run(operation, parameters, has_rows=has_rows)
         self.erased = table.erased
         if first_word(operation) not in DEFINING:
             self.rowcount = len(table)
@@ -322,10 +318,18 @@ class Cursor:
         return self
 
     def executemany(self, operation: str, seq_of_parameters: Iterable[Sequence[object]]) -> Self:
-        """Run a statement once for each set of parameters, and discard any rows."""
+        """Run a statement once for each set of parameters, and discard any rows.
+
+        Without autocommit, the sets of an INSERT, UPDATE or DELETE are sent together.
+        """
         self._check_open()
-        with self.connection._executing(operation):
-            count = sum(self.execute(operation, each).rowcount for each in seq_of_parameters)
+        connection, count = self.connection, 0
+        with connection._executing(operation):
+            for each in (sets := iter(seq_of_parameters)):
+                count += self.execute(operation, each).rowcount
+                if not connection.autocommit and first_word(operation) in ("INSERT", "UPDATE", "DELETE"):
+                    with translated():
+                        count += connection._current().run_again(operation, map(_checked, sets))
         self._reset()
         self.rowcount = count
         return self
@@ -353,6 +357,12 @@ class Cursor:
         self.connection._check_open()
         if self._is_closed:
             raise InterfaceError("the cursor is closed")
+
+
+def _checked(parameters: Sequence[object] | None) -> Sequence[object]:
+    if isinstance(parameters, str | bytes) or not isinstance(parameters or (), Sequence):
+        raise ProgrammingError("parameters must be a tuple or list, with a value for each question mark")
+    return parameters or ()
 
 
 def _may_mean_write(statement: str) -> bool:

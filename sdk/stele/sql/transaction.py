@@ -7,15 +7,23 @@ read-only queries of the same snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+
+from msgspec import Raw, Struct
 
 from stele.client import BlockingLedger, BlockingTransaction, SteleError, TransactionEnded, Unavailable
+from stele.client.encoding import encode_json, parameter_members
 from stele.client.results.table import ResultTable
 from stele.query.bind.result_columns import Columns, result_columns
 from stele.query.syntax.tokens import DEFINING, first_word, may_change, may_read_past
 from stele.rules.declaration import Declaration
 from stele.sql.errors import Error, NotSupportedError, TransactionRollbackError
 from stele.wire.ledgers import TableInfo
+from stele.wire.transactions import BATCH_SIZE_BYTES, BATCH_STATEMENTS_MAX
+
+
+class _Changed(Struct):
+    rows: list[Raw]
 
 
 class ImplicitTransaction:
@@ -73,6 +81,30 @@ class ImplicitTransaction:
         return self._ledger.tabulate(
             statement, *parameters, as_of_seq=self._open.read_seq, timeout_s=timeout_s
         )
+
+    def run_again(self, statement: str, parameter_sets: Iterable[Sequence[object]]) -> int:
+        """Repeat the write that has just run, in batches of parameter sets. Returns the number of rows."""
+        bodies: list[Raw] = []
+        count = size_bytes = 0
+        for each in parameter_sets:
+            body = encode_json({"statement": statement, **parameter_members(each)})
+            if len(bodies) == BATCH_STATEMENTS_MAX or size_bytes + len(body) > BATCH_SIZE_BYTES:
+                count, bodies, size_bytes = count + self._run_writes(bodies), [], 0
+            bodies.append(Raw(body))
+            size_bytes += len(body)
+        return count + self._run_writes(bodies)
+
+    def _run_writes(self, bodies: list[Raw]) -> int:
+        count = 0
+        try:
+            while bodies and self._open is not None:
+                results, error = self._open.run_writes(bodies, _Changed)
+                if error is not None:
+                    raise error
+                count, bodies = count + sum(len(each.rows) for each in results), bodies[len(results) :]
+        except SteleError as error:
+            raise self._refusal_after(error) or error from None
+        return count
 
     def _refusal_after(self, error: SteleError) -> Exception | None:
         """The error for later writes if the node's transaction cannot go on; otherwise None."""

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from typing import Any, Literal
+from typing import Annotated, Any, Literal
 
-from msgspec import Raw, field
+from msgspec import Meta, Raw, field
 
 from stele.wire.approvals import ApprovedChange
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
 
 PROPOSED_ID = "Stele-Proposed-Id"
 """The header with the id that a client wants for the transaction that it opens."""
+
+BATCH_STATEMENTS_MAX = 200
+BATCH_SIZE_BYTES = 128 << 10
+"""The size at which a client ends a batch of statements, and a node its results."""
+
+BATCH_S = 0.1
+"""The time after which a node begins no further statement of a batch."""
 
 
 def transaction_id(at_us: int, random: int) -> bytes:
@@ -104,6 +111,13 @@ class Begun(Response, frozen=True):
     problem: Omitted[Raw] = field(default_factory=Raw)
     idempotency_key: Omitted[str | None] = None
     committed: Omitted[Committed | None] = None
+
+
+class BatchResults(Response, frozen=True):
+    """The results of a batch's first statements. `problem` is the error of the next statement."""
+
+    results: Annotated[list[Raw], Meta(min_length=1)]
+    problem: Omitted[Raw] = field(default_factory=Raw)
 
 
 class SessionCommitted(Response, frozen=True):

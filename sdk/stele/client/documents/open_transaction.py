@@ -73,7 +73,14 @@ from stele.query.syntax.tokens import DEFINING, first_word, may_change
 from stele.rules.declaration import Declaration
 from stele.wire.documents import TransactionPage
 from stele.wire.ledgers import TableInfo, TableList
-from stele.wire.transactions import PROPOSED_ID, Begun, Committed, SessionCommitted, transaction_id
+from stele.wire.transactions import (
+    PROPOSED_ID,
+    BatchResults,
+    Begun,
+    Committed,
+    SessionCommitted,
+    transaction_id,
+)
 
 T = TypeVar("T")
 
@@ -552,6 +559,21 @@ class Transaction:
         """Low-level `query`, for other SQL dialects: send `members` as the request body; return a `kind`."""
         with _Call(self.state, writes=may_change(members["statement"])):
             return await self._statement(members, lambda answer: answer.decode(kind))
+
+    async def run_writes(self, bodies: Sequence[object], kind: type[T]) -> tuple[list[T], SteleError | None]:
+        """Low-level: send several bodies of `run_statement` in one request, without signatures.
+
+        Returns the results of the first statements, and the error of the next one if it has failed.
+        """
+        with _Call(self.state, writes=True):
+            await self._flush(writes=True)
+            async with self._sending:
+                answer = await self._step("POST", "/statements", encode_json({"statements": bodies}), _whole)
+            found, error = answer.decode(BatchResults), None
+            if found.problem:
+                error = error_of(parse_problem(answer.status, bytes(found.problem), ""))
+                self.state.note_failed_request(error, writes=True)
+            return [replace(answer, body=bytes(each)).decode(kind) for each in found.results], error
 
     async def send_rollback(self, savepoint: int) -> None:
         """Low-level: undo the writes since a savepoint that a statement of `run_statement` has set."""

@@ -306,6 +306,20 @@ class PostgresTransaction:
             self._open.failure = error
             raise _lost(error) from error
 
+    async def run_writes(self, writes: Sequence[Statement]) -> list[Part | SteleError]:
+        """Run writes in one request, after an earlier write. They must not call currval or lastval.
+
+        Returns the outcomes of one or more of the first writes. Only the last outcome can be an error.
+        """
+        try:
+            results, error = await self._open.run_writes([each.members() for each in writes], TextRows)
+        except SteleError as failure:
+            results, error = [], failure
+        for each in results:
+            self._statements.numbers.note(each.numbers)
+        error = _lost(error) if isinstance(error, Unavailable) else error
+        return [*map(_whole, results), *([error] if error else [])]
+
     async def describe(
         self, text: str, parameter_types: Sequence[str | None] = (), *, time_zone: str = DEFAULT_ZONE
     ) -> Description:
