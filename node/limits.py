@@ -114,8 +114,8 @@ UPKEEP_INTERVAL_S = 0.25
 UPKEEP_IDLE_S = 5.0
 """How often background tasks look for work on an idle node; UPKEEP_INTERVAL_S while entries are applied."""
 
-INDEX_POLL_S = 0.25
-"""How often the build of an index is retried, or checked for its end."""
+INDEX_RETRY_S = 0.25
+"""The pause after a refused step of an index build."""
 
 # --- scrub ------------------------------------------------------------------------------------
 

@@ -299,7 +299,9 @@ class Services:
         self.aws_credentials = AwsCredentials(self.registry, self.signing.log_key, now_us)
 
     def _wire_services(self, store: Store) -> None:
-        self.writer: Writer = Writer(store, self.committer, self.stamps, self.reads, self.sessions)
+        self.writer: Writer = Writer(
+            store, self.committer, self.stamps, self.reads, self.sessions, self.upkeep_news
+        )
         self.views = Views(store, self.reads, self.past, self.sealing)
         self.proofs = Proofs(store, self.views, self.signing, self.witnessing)
         self.range_proofs = RangeProofs(self.proofs)

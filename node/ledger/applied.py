@@ -64,7 +64,7 @@ class News:
     """
 
     def __init__(self, machine: AnnouncingMachine, interval_s: float) -> None:
-        self._interval_s = interval_s
+        self._machine, self._interval_s = machine, interval_s
         self._timer: asyncio.TimerHandle | None = None
         self._told_s = 0.0
         self._is_due = False
@@ -97,6 +97,12 @@ class News:
             if self._is_due:
                 self._applied()
             await asyncio.wait([self._next], timeout=timeout_s)
+
+    async def hasten(self, is_done: Callable[[], bool], timeout_s: float) -> bool:
+        """Wake the readers at once, and wait until their work `is_done`; False after `timeout_s`."""
+        if not is_done():
+            self.tell()
+        return await self._machine.wait_until(is_done, timeout_s)
 
     def reader(self, timeout_s: float) -> Idle:
         """Return a function that waits up to `timeout_s` for a notification, missing none between calls."""

@@ -65,7 +65,7 @@ class Indexing:
                         reason=str(error),
                     )
                 refused = True
-                await asyncio.sleep(limits.INDEX_POLL_S)
+                await asyncio.sleep(limits.INDEX_RETRY_S)
 
     def _next(self) -> list[BuildIndex]:
         """The commands of the next Raft entry, for the oldest index that is not ready."""

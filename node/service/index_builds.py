@@ -2,17 +2,30 @@
 
 from __future__ import annotations
 
-import asyncio
-import time
+from collections.abc import Collection
 from dataclasses import dataclass
 
-from node import limits
 from node.problems import Problem
 from node.service.sender import Sender
 from node.service.stored_refusals import is_of_one_document
 from node.service.writer import Writer
 from storage.commands import CreateIndex, CreateProvableIndex, DropIndex
 from storage.index.reading import IndexInfo
+
+
+async def await_builds(
+    writer: Writer, ledger: str, indexes: Collection[tuple[str, str]], timeout_s: float
+) -> None:
+    """Wait until none of these (table, index) is being built, or for the timeout."""
+
+    def is_building(table: str, name: str) -> bool:
+        state = writer.store.machine.ledgers.get(ledger)
+        found = None if state is None else state.tables.get(table)
+        return (
+            found is not None and name in found.indexes and found.indexes[name].progress.state == "building"
+        )
+
+    await writer.upkeep_news.hasten(lambda: not any(is_building(*each) for each in indexes), timeout_s)
 
 
 @dataclass
@@ -37,17 +50,16 @@ class IndexBuild:
 
         If documents violate the index, it is dropped.
         """
-        command, until_s = self.command, time.monotonic() + timeout_s
+        command = self.command
         is_provable = isinstance(command, CreateProvableIndex)
         cause = "a document does not fit it" if is_provable else "documents have equal values"
-        while (index := self._index(created_seq)).state == "building":
-            if time.monotonic() >= until_s:
-                raise Problem(
-                    "index-building",
-                    f"index {command.index!r} is still being built, which fails if {cause}: "
-                    "`stele index list` shows its state",
-                )
-            await asyncio.sleep(limits.INDEX_POLL_S)
+        await await_builds(self.writer, command.ledger, [(command.table, command.index)], timeout_s)
+        if (index := self._index(created_seq)).state == "building":
+            raise Problem(
+                "index-building",
+                f"index {command.index!r} is still being built, which fails if {cause}: "
+                "`stele index list` shows its state",
+            )
         if index.state != "failed":
             return
         await self._drop(created_seq)

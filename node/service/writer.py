@@ -17,6 +17,7 @@ from msgspec.structs import astuple, replace
 
 from consensus.errors import ConsensusError
 from node.access.roles import NODE, Principal, require, require_for_condition
+from node.ledger.applied import News
 from node.ledger.chains import CURRENT_LINK
 from node.ledger.closed_periods import why_closed
 from node.ledger.committer import CommitError, Committer, CommitUnknown, Submit
@@ -136,6 +137,7 @@ class Writer:
     stamps: Stamps
     reads: Reads
     sessions: Sessions
+    upkeep_news: News
 
     def __post_init__(self) -> None:
         self._forwarded: dict[bytes, bool] = {}

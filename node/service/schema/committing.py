@@ -15,6 +15,7 @@ from node.ledger.committer import Submit
 from node.ledger.pending import Definition, Writes
 from node.ledger.transaction import Transaction
 from node.problems import Problem
+from node.service.index_builds import await_builds
 from node.service.key_actions import KeyActions
 from node.service.schema.contexts import with_placed_context
 from node.service.schema.declaring import Declaring, check_deadline_s
@@ -65,7 +66,9 @@ class Committing:
             self.declaring.keep(validations)
             return command, explained(outcome, draft, transaction)
         if isinstance(command, Steps | CreateIndex):
-            await self._await_indexes(until_s)
+            # Statements know only the indexes that are ready.
+            left_s = until_s - asyncio.get_running_loop().time()
+            await await_builds(writer, command.ledger, transaction.pending.indexes, left_s)
         return command, outcome
 
     async def commit_draft(self, draft: Transact, locked: Submit | None = None) -> tuple[Command, Outcome]:
@@ -128,21 +131,3 @@ class Committing:
         if (info := writer.store.ledger(command.ledger)) is not None and info.importing:
             raise LedgerImporting(command.ledger)
         return await writer.submit_once(command, submit)
-
-    async def _await_indexes(self, until_s: float) -> None:
-        """Wait a while for the builds of indexes, because statements know only the indexes that are ready."""
-        clock, ledger = asyncio.get_running_loop().time, self.transaction.view.ledger
-
-        def is_building(table: str, name: str) -> bool:
-            state = self.writer.store.machine.ledgers.get(ledger)
-            found = None if state is None else state.tables.get(table)
-            return (
-                found is not None
-                and name in found.indexes
-                and found.indexes[name].progress.state == "building"
-            )
-
-        while any(is_building(*each) for each in self.transaction.pending.indexes):
-            if clock() >= until_s:
-                return
-            await asyncio.sleep(limits.INDEX_POLL_S)
