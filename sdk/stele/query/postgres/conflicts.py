@@ -31,6 +31,7 @@ from stele.rules.keys import document_key
 from stele.rules.labels import columns_by_label
 
 _Stored = tuple[str, Value] | None
+_Holders = dict[object, tuple[str, Value]]
 
 
 def inferred(table: Table, clause: OnConflict, source: syntax.Table) -> list[Unique]:
@@ -75,8 +76,13 @@ class Insertion:
             )
         return self.constraints.checked_further(self._resolved(rows, row, updated), row, None)
 
-    def _looked_up(self, rows: Iterator[Value], row: Row) -> Iterator[tuple[Change, Valid, _Stored]]:
-        """Validate rows and fetch their existing documents in batches. Errors are raised in row order."""
+    def _looked_up(
+        self, rows: Iterator[Value], row: Row
+    ) -> Iterator[tuple[Change, Valid, _Stored, _Holders]]:
+        """Validate rows, and fetch the documents with their keys or their arbiters' values in batches.
+
+        Errors are raised in row order.
+        """
         constraints, table = self.constraints, self.constraints.table
         has_key = any(each.is_key for each in constraints.uniques)
         while True:
@@ -91,12 +97,12 @@ class Insertion:
                 failure = error
             keys = [Range((key,)) for key in sorted({each.key for each, _ in group if each.key is not None})]
             stored = dict(row[0].tables[table.name].within(None, keys, descending=False)) if keys else {}
+            holders: _Holders = {}
+            for unique in [each for each in self.arbiters if not each.is_key]:
+                holders |= constraints.holders(unique, [valid for _, valid in group], row)
             for change, valid in group:
-                yield (
-                    change,
-                    valid,
-                    (change.key, stored[change.key]) if change.key and change.key in stored else None,
-                )
+                own = (change.key, stored[change.key]) if change.key and change.key in stored else None
+                yield change, valid, own, holders
             if failure is not None:
                 raise failure
             if len(group) < LOOKUPS_AT_ONCE:
@@ -111,7 +117,7 @@ class Insertion:
         skips_taken = not self.updates and any(each.is_key for each in self.arbiters)
         written: set[object] = set()
         vacated: set[str | None] = set()
-        for change, valid, stored in self._looked_up(iter(rows), row):
+        for change, valid, stored, held in self._looked_up(iter(rows), row):
             key = change.key
             if skips_taken and key in row[0].tables[table].taken_keys:
                 continue
@@ -122,9 +128,7 @@ class Insertion:
                 if self.updates:
                     raise Failed("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time")
                 continue
-            holders = (
-                stored if each.is_key else constraints.holder(each, valid, row) for each in self.arbiters
-            )
+            holders = (stored if each.is_key else held.get(marks[each]) for each in self.arbiters)
             holder = next(filter(None, holders), None)
             if holder is None:
                 for each in keyed:

@@ -175,11 +175,7 @@ class Constraints:
             return Violation(CHECK_VIOLATION, message, self.table.label, error.rule)
         return Failed(NOT_SUPPORTED, f"{relation} cannot hold this row: {error.fact}")
 
-    def holder(self, unique: Unique, valid: Valid, row: Row) -> tuple[str, Value] | None:
-        """Find the stored (key, document) that the new row `valid` duplicates in a unique index, if any."""
-        return self._holders(unique, [valid], row).get(mark_of(unique, valid.typed))
-
-    def _holders(self, unique: Unique, rows: Iterable[Valid], row: Row) -> dict[object, tuple[str, Value]]:
+    def holders(self, unique: Unique, rows: Iterable[Valid], row: Row) -> dict[object, tuple[str, Value]]:
         """The stored (key, document) pairs that new rows duplicate in a unique index, by `mark_of`."""
         documents: run.Table = row[0].tables[self.table.name]
         marked = {mark: each.typed for each in rows if (mark := mark_of(unique, each.typed)) is not None}
@@ -206,7 +202,7 @@ class Constraints:
             except Failed as error:
                 failure = error
             for unique in uniques:
-                holders |= self._holders(unique, [valid for _, _, valid in group if valid is not None], row)
+                holders |= self.holders(unique, [valid for _, _, valid in group if valid is not None], row)
             for each in group:
                 yield *each, holders
             if failure is not None:
