@@ -13,6 +13,7 @@ import pytest
 
 from node import limits
 from node.problems import Problem
+from node.service import query_workers
 from node.service.query_workers import QueryWorkers
 from node.service.statements import Statements
 from node.service.writer import Writer
@@ -104,6 +105,15 @@ async def test_statements_by_key_need_no_worker(sql, table):
     no_worker = patch.object(QueryWorkers, "_in_worker", side_effect=AssertionError)
     with patch("node.query.node_plans.PLANNING_BURST_S", 1e6), no_worker:
         await both(12)
+
+
+async def test_on_conflict_looks_unique_values_up_together(sql, table):
+    await run(sql, f"CREATE UNIQUE INDEX {table}_mail ON {table} (mail)")
+    rows = ", ".join(f"({n}, '{'a' if n == 150 else n}', 1)" for n in range(100, 200))
+    text = f"INSERT INTO {table} (id, mail, n) VALUES {rows} ON CONFLICT (mail) DO NOTHING"
+    with patch.object(query_workers, "_read_pages", wraps=query_workers._read_pages) as round_trips:
+        assert await run(sql, text) == ([], "INSERT 0 99")
+    assert 0 < round_trips.call_count < 20
 
 
 async def test_rows_beyond_a_page_are_streamed_also_in_a_transaction(sql, table):

@@ -45,6 +45,20 @@ def test_duplicates_fail_the_call_and_leave_no_index(books, rows):
         books.put("t", "twin", {"n": rows - 1})
 
 
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_build_does_not_wait_for_the_next_round_of_upkeep(tmp_path, monkeypatch, in_transaction):
+    for name in ("UPKEEP_INTERVAL_S", "UPKEEP_IDLE_S"):
+        monkeypatch.setattr(f"node.limits.{name}", 3_600.0)
+    with ServedNode(tmp_path) as node, BlockingClient(node.url) as client:
+        books = client.ledger(node.ledger("books", "t"))
+        fill(books, 1, 2)
+        if in_transaction:
+            books.transact(lambda transaction: transaction.query("CREATE INDEX by_n ON t (n)"))
+        else:
+            books.query("CREATE UNIQUE INDEX by_n ON t (n)")
+        assert books.index("t", "by_n").state == "ready"
+
+
 def test_the_client_waits_longer_than_one_request(books, monkeypatch):
     monkeypatch.setattr("node.api.v1.indexes.POLLING_CLIENT_WAIT_S", 0)
     fill(books, *range(ROWS))

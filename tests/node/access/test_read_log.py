@@ -177,6 +177,7 @@ READS = [
     ("listSessionDocuments", "GET", IN_SESSION, None, BOTH),
     ("patchSessionDocument", "PATCH", f"{IN_SESSION}/p1", {"set": {"seen": True}}, ONE),
     ("querySession", "POST", "{session}/query", SELECT, {"patients": "scan"}),
+    ("runSessionStatements", "POST", "{session}/statements", {"statements": [SELECT]}, {"patients": "scan"}),
     ("postQuery", "POST", f"{BASE}/query", SELECT, {"patients": "scan"}),
     ("listApprovals", "GET", f"{BASE}/approvals", None, {"patents": ["p9"]}),
     ("getApproval", "GET", f"{BASE}/approvals/{{approval}}", None, {"patents": ["p9"]}),
