@@ -150,7 +150,10 @@ def test_a_part_of_the_key_reads_only_its_rows(driver, side, postgres):
         assert found.documents == len(found.answer[0]) - bool(postgres) == count * side
         step = run(driver, f"EXPLAIN SELECT v FROM t WHERE {condition}", postgres=postgres).answer[0][-1]
         assert b"USING DOCUMENT KEY" in step
-    assert b"SCAN t" in run(driver, "EXPLAIN SELECT v FROM t WHERE a > 3", postgres=postgres).answer[0][-1]
+    assert (
+        b"SCAN t"
+        in run(driver, "EXPLAIN SELECT v FROM t WHERE a > 3", postgres=postgres).answer[0][bool(postgres)]
+    )
 
 
 VALUES = {
