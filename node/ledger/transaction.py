@@ -430,7 +430,8 @@ class Transaction:
     ) -> Sifted[Content]:
         """Read a page of a range of keys, as `View.between`, with the transaction's own writes."""
         found, end, skipped = self._view.between(table, wanted, after, limit, size_bytes_max)
-        self.remember_between(table, wanted.low, wanted.high if wanted.descending or end is None else end)
+        reached = (end or wanted.low, wanted.high) if wanted.descending else (wanted.low, end or wanted.high)
+        self.remember_between(table, *reached)
         low, high = wanted.low.encode(), _behind(wanted.high)
         if wanted.descending:
             low, high = max(low, (end or "").encode()), _lower(high, after.encode())

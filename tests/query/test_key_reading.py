@@ -10,7 +10,7 @@ from node.ledger.transaction import Transaction
 from node.query import table_reader
 from node.query.messages import Postgres
 from stele.format.canonical import canonicalize
-from stele.query.plan import key_reading, sources
+from stele.query.plan import key_reading, ordered_reading, sources
 from stele.query.syntax.declarations import parse_declaration
 from stele.query.values.key_ranges import integer_ranges
 from stele.rules.keys import derived_key
@@ -42,7 +42,7 @@ def driver(tmp_path):
 
 def scanning(*given, **options):
     with (
-        patch.object(sources.KeyReading, "of", return_value=None),
+        patch.object(key_reading.KeyReading, "of", return_value=None),
         patch.object(sources, "required_text", return_value=None),
     ):
         return run(*given, **options)
@@ -69,7 +69,7 @@ def test_answers_are_those_of_a_scan(driver, monkeypatch, name, seed):
     monkeypatch.setattr(limits, "QUERY_PAGE_ROWS", 5)
     monkeypatch.setattr(storage_limits, "SCAN_ROWS_MAX", 12)
     monkeypatch.setattr(storage_limits, "SCAN_LIMIT_MAX", 7)
-    monkeypatch.setattr(key_reading, "ORDERED_KEYS_MIN", 40)
+    monkeypatch.setattr(ordered_reading, "ORDERED_KEYS_MIN", 40)
     monkeypatch.setattr(key_reading, "REQUEST_KEYS", 1)
     monkeypatch.setattr(key_survey, "GAP_MIN", 2)
     monkeypatch.setattr(key_survey, "RUNS_MAX", 3)

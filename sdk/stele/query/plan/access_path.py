@@ -70,6 +70,9 @@ class Access:
     fixed_fields: int = 0
     """The number of index fields up to the last one that an equality fixes to a single value."""
 
+    conditions: frozenset[str] = frozenset()
+    """The parts of `text`."""
+
 
 class Score(NamedTuple):
     """How selective an access is. Compared field by field, the most important first."""
@@ -119,6 +122,13 @@ def choose(
     found = [_access(index, terms, order) for index in (None, *indexes)]
     found += [_any_of([choose(indexes, [*arm, *terms]) for arm in arms]) for arms in alternatives]
     return max(found, key=lambda each: each[1])
+
+
+def by_each(
+    indexes: Sequence[Index], terms: Sequence[Term], order: Order | None = None
+) -> list[tuple[Access, Score]]:
+    """Plan and score a read through each index."""
+    return [_access(index, terms, order) for index in indexes]
 
 
 def _any_of(arms: Sequence[tuple[Access, Score]]) -> tuple[Access, Score]:
@@ -188,6 +198,7 @@ def _access(index: Index | None, terms: Sequence[Term], order: Order | None) -> 
         descending,
         order=provided or (),
         fixed_fields=max([place + 1 for place, term in enumerate(equal) if term.is_single], default=0),
+        conditions=frozenset([term.text for term in used]),
     )
     is_unique = is_whole and (index is None or index.unique)
     saves_sort = order is not None and access.is_ordered and (order.may_stop or index is None)

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stele.query.plan.access_path import Access
-from stele.query.plan.key_reading import KeyReading
-from stele.query.syntax.schema import Index, create_index, quoted
+from stele.query.plan.choices import Choices
+from stele.query.syntax.schema import Index, create_index, path_of
 from stele.query.syntax.tree import Sort, name_of
 
 
@@ -29,29 +29,57 @@ class Reading:
     totals: Index | None = None
     summed: str | None = None
     grouped: tuple[str, ...] = ()
-    by_key: KeyReading | None = None
+    choices: Choices = field(default_factory=Choices)
+    indexes: Sequence[Index] = ()
+
+    @property
+    def others(self) -> tuple[Access, ...]:
+        """The reads of other indexes that a run may choose instead of `access`."""
+        return tuple([each for each in self.choices.accesses if each.index is not self.access.index])
 
     @property
     def missing_index(self) -> str | None:
         """The statement that creates the missing index."""
         return create_index(self.table, self.wanted) if self.wanted else None
 
-    def text(self, name: str) -> str:
-        """The EXPLAIN line for this table read, such as `SCAN cars AS c`. `name` is the table's alias."""
+    @property
+    def is_served(self) -> bool:
+        """Whether the key or an existing index does the work of the missing index."""
+        by_key, in_order, wanted = self.choices.by_key, self.choices.in_order, [*map(path_of, self.wanted)]
+        if in_order and (index := in_order.access.index) and wanted[0] == path_of(index.fields[0]):
+            return True
+        exists = any([*map(path_of, each.fields)][: len(wanted)] == wanted for each in self.indexes)
+        return exists or bool(by_key and by_key.key and wanted == [(by_key.key.name,)])
+
+    def lines(self, name: str) -> list[str]:
+        """The EXPLAIN lines for this table read, such as `SCAN cars AS c`. `name` is the table's alias."""
         source = self.table if name == self.table else f"{self.table} AS {name}"
         if self.totals is not None:
             step = f"TOTAL {source} USING PROVABLE INDEX {self.totals.name}"
             step += f" ({self.conditions})" if self.conditions else ""
-            return f"{step} GROUP BY {', '.join(self.grouped)}" if self.grouped else step
-        if self.by_key is not None:
-            return f"{'SEARCH' if self.by_key.terms else 'SCAN'} {source} USING {self.by_key.text}"
-        index, narrowed = self.access.index, self.access.text
-        verb = "SEARCH" if narrowed else "SCAN"
-        if index is not None:
-            source += f" USING INDEX {index.name}"
-        elif narrowed:
-            source += " USING DOCUMENT KEY"
-        return f"{verb} {source} ({narrowed})" if narrowed else f"{verb} {source}"
+            return [f"{step} GROUP BY {', '.join(self.grouped)}" if self.grouped else step]
+        by_key, in_order = self.choices.by_key, self.choices.in_order
+        others = [f"  OR {self._way(each)}, IF IT HAS FEWER ENTRIES" for each in self.choices.rivals]
+        access = self.access
+        if in_order is not None and in_order.competing is not None:
+            others.append(f"  OR {self._way(in_order.access)} IN ORDER, IF THE FIRST ROWS COME SOON")
+        elif in_order is not None:
+            access = in_order.access
+        elif by_key is not None:
+            access = by_key.described
+        way = self._way(access)
+        return [f"{'SEARCH' if access.text else 'SCAN'} {source}{way and ' USING '}{way}", *others]
+
+    def _way(self, access: Access) -> str:
+        """Name the index or key of an access, with its conditions; empty for a plain scan."""
+        by_key = self.choices.by_key
+        if access.index is not None:
+            name = f"INDEX {access.index.name}"
+        elif by_key is not None and by_key.key is not None:
+            name = "PRIMARY KEY"
+        else:
+            name = "DOCUMENT KEY" if by_key is not None or access.text else ""
+        return f"{name} ({access.text})" if access.text else name
 
 
 @dataclass
@@ -70,10 +98,12 @@ class Steps:
 
     def read(self, reading: Reading, name: str) -> None:
         self.readings.append(reading)
-        self.add(reading.text(name))
-        key = reading.by_key and reading.by_key.key
-        if reading.missing_index is not None and not (key and reading.wanted == (quoted(key.name),)):
+        first, *others = reading.lines(name)
+        self.add(first)
+        if reading.missing_index is not None and not reading.is_served:
             self._rows[-1]["missing_index"] = reading.missing_index
+        for each in others:
+            self.add(each)
 
     def sort(self, order: Sequence[Sort], *, keeps_all: bool) -> None:
         keys = [(name_of(each.expression) or "…") + (" DESC" if each.descending else "") for each in order]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from heapq import heappop, heappush, merge
 from itertools import chain, groupby, islice
@@ -14,6 +15,7 @@ from stele.format import index_keys
 from stele.query.execute.run import Documents, Row, Run, Table
 from stele.query.plan.access_path import Access, Ordered
 from stele.query.plan.terms import KEY, Steps, is_quoted
+from stele.query.syntax.schema import path_of
 from stele.query.values import ranges
 from stele.query.values.indexed import ANYTHING, NUMBER_TEXTS, Contents, IndexField, TimeTexts
 from stele.query.values.key_ranges import KeyRange, KeyShapes
@@ -89,6 +91,8 @@ class IndexedTable(Table):
     """Reads the documents in ranges of an index, unordered, using a table scan if that is cheaper."""
     count_entries: Callable[[str, Sequence[index_keys.Range]], int | None] | None = None
     """Counts the entries in sorted, disjoint ranges of an index. Returns None if documents must be read."""
+    count_up_to: Callable[[str, Sequence[Range], int], int | None] | None = None
+    """Estimates the entries in ranges of an index, up to a cap. This is no read. Returns None if unknown."""
     revisions: Callable[[RevisionWalk], Documents | None] | None = None
     """Reads a part of a history. Returns None if the whole history must be read."""
     keys: Keys | None = None
@@ -122,6 +126,24 @@ def documents_of(table: Table, access: Access, row: Row, *, in_any_order: bool =
 
 def ranges_of(access: Access, row: Row, fields: Sequence[IndexField]) -> list[Range]:
     return [Range()] if access.ranges is None else access.ranges(row, fields)
+
+
+def narrowed(access: Access, span: Span) -> Access:
+    """Restrict an ordered access, where possible, to a span of its first ORDER BY field."""
+    place = access.order[0].place
+    return replace(access, ranges=lambda row, fields: _part(ranges_of(access, row, fields), place, [span]))
+
+
+def in_order_of(access: Access, documents: Documents) -> Documents:
+    """Sort documents as `access` reads them."""
+    paths = [] if access.index is None else map(path_of, access.index.fields)
+    fields = [tuple([(name, False) for name in path]) for path in paths]
+
+    def place(pair: _Pair) -> tuple[Any, ...]:
+        return place_in_order(access, pair), [order_key(_at(pair[1], each)) for each in fields], pair[0]
+
+    found = [*documents]
+    return found if len(found) == 1 else sorted(found, key=place, reverse=access.descending)
 
 
 def key_ranges(access: Access, row: Row) -> list[Range]:

@@ -2,26 +2,27 @@
 
 This serves a primary key of one integer or text, and the descending order of document keys. The plan stays
 that of a scan, with its filter and its sort, and a run only gives it fewer documents. So a run can always
-fall back to the scan: if the keys have another order than their values, or if the wanted rows are far apart.
+fall back to the scan, as it does if the keys have another order than their values. For the first values,
+the plan may also be a search of an index (ordered_reading.py).
 
-A transaction gets the read set of that scan, because a new row in a range of values may have any key.
+A transaction gets the read set of the plan, because a new row in a range of values may have any key.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import chain, groupby, islice
+from itertools import chain
 from math import ceil, floor
-from typing import NamedTuple
 
 from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
-from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table, Unbound
+from stele.query.execute.run import Documents, Row, Table, Unbound
 from stele.query.plan.access_path import Access
-from stele.query.plan.index_reading import IndexedTable, Keys, key_ranges
+from stele.query.plan.index_reading import IndexedTable, Keys, key_ranges, watch_all
+from stele.query.plan.ordered_reading import READS_MAX, GiveUp, Spend
 from stele.query.plan.terms import KEY, Term, Terms, spans_of
 from stele.query.syntax.tree import Sort
 from stele.query.values import ranges
@@ -39,51 +40,18 @@ from stele.query.values.ranges import Bound, Range, Span
 from stele.rules.declaration import PRECISION_MAX, Declaration, Field, folded
 from stele.rules.keys import key_fields
 
-ORDERED_KEYS_MIN = 256
-ORDERED_KEY_DOCUMENTS = 32
-"""A read in key order gives up after ORDERED_KEYS_MIN keys, plus one for this many documents of the table.
-
-A key costs about five documents of a scan, so giving up adds a sixth to the scan.
-"""
-
 REQUEST_KEYS = 16
 """A request to the node costs as much as this many keys."""
 
 SCANNED_RANGES_MAX = 16
 """A condition that covers more runs of integers is served by a scan, which needs fewer requests."""
 
-READS_MAX = 4
-"""A subquery that runs more often in one statement scans the table, whose documents can be cached."""
-
 _INTEGER_MAX = 10**PRECISION_MAX - 1
-
-
-class _GiveUp(Exception):
-    """The first rows cannot be read in key order at a low cost."""
-
-
-class Ends(NamedTuple):
-    """A query needs only the first rows in each order of `sorts`, which have the same expression.
-
-    `computed` has the expressions that would be evaluated for the other rows, too.
-    """
-
-    sorts: tuple[Sort, ...] = ()
-    computed: object = ()
-
-
-@dataclass
-class _Run:
-    """The state of a KeyReading in one run. `descending` is set while the first rows are read in order."""
-
-    reads: int = 0
-    descending: bool | None = None
-    rows: int = 0
 
 
 @dataclass(frozen=True, eq=False)
 class KeyReading:
-    """Narrows the scan `access` by its primary key `key`, or by its document key if that is None.
+    """Narrows `access` by its primary key `key`, or by its document key if that is None.
 
     `terms` are the conditions on that key, and `sorts` the orders of `Ends` if they are by that key.
     """
@@ -106,7 +74,7 @@ class KeyReading:
         *,
         sorts_times: bool,
     ) -> KeyReading | None:
-        """Plan the reading of a table that no index serves. `found` are its indexable conditions."""
+        """Plan the reading of a table by its key. `found` are its indexable conditions."""
         if any(each.path == KEY and each.values for each in found):
             return None
         sorted_by = terms.field(sorts[0].expression, scope) if sorts else None
@@ -121,68 +89,32 @@ class KeyReading:
         return cls(access, key, own, sorts, sorts_times=sorts_times) if own or sorts else None
 
     @property
-    def text(self) -> str:
-        """The access for EXPLAIN."""
-        conditions = " AND ".join([each.text for each in self.terms])
-        name = "DOCUMENT KEY" if self.key is None else "PRIMARY KEY"
-        return f"{name} ({conditions})" if conditions else name
-
-    def first_rows(self, rows: Rows, value: Evaluate | None, limit: Callable[[Row], int | None]) -> Rows:
-        """Reduce the filtered `rows` to the first `limit` in each order, if that is cheap.
-
-        In a join, rows can tie. `value` then computes their key.
-        """
-
-        def first(row: Row) -> Iterator[Row]:
-            run, count = self._run(row), limit(row)
-            found = list[Row]()
-            try:
-                for sort in self.sorts:
-                    run.descending, run.rows = sort.descending, count or 0
-                    found += (
-                        islice(rows(row), run.rows) if value is None else _first(rows(row), value, run.rows)
-                    )
-            except (_GiveUp, EvaluationFailed):  # The scan may meet another error first.
-                found, run.descending = [], None
-                yield from rows(row)
-            run.descending = None
-            yield from found
-
-        return first
+    def described(self) -> Access:
+        """The conditions on the key, for EXPLAIN."""
+        return Access(text=" AND ".join([each.text for each in self.terms]))
 
     def documents(self, table: Table, row: Row) -> Documents | None:
         """The documents that the scan can be reduced to; None for all."""
-        run = self._run(row)
-        run.reads += 1
-        if not isinstance(table, IndexedTable) or table.keys is None or run.reads > READS_MAX:
-            if run.descending is not None:
-                raise _GiveUp
+        reads = row[0].built[self] = row[0].built.get(self, 0) + 1
+        if not isinstance(table, IndexedTable) or table.keys is None or reads > READS_MAX:
             return None
-        if run.descending is None:
-            wanted = self._ranges(table.keys, row, is_ordered=False)
-            return None if wanted is None else _scanned(table.keys, wanted)
-        left = ORDERED_KEYS_MIN + table.size // ORDERED_KEY_DOCUMENTS
-        if not 0 < run.rows <= left or (wanted := self._ranges(table.keys, row, is_ordered=True)) is None:
-            raise _GiveUp
+        wanted = self._ranges(table.keys, row, is_ordered=False)
+        return None if wanted is None else _scanned(table.keys, wanted)
 
-        def spend(count: int) -> None:
-            nonlocal left
-            left -= max(count, REQUEST_KEYS)
-            if left < 0:
-                raise _GiveUp
-
-        table.keys.watch(key_ranges(self.access, row))
-        if table.expect is not None:
-            table.expect(run.rows)
-        return _read(table.keys, backwards(wanted) if run.descending else wanted, spend)
-
-    def _run(self, row: Row) -> _Run:
-        run: _Run = row[0].built.setdefault(self, _Run())
-        return run
+    def groups(self, table: IndexedTable, row: Row, spend: Spend, *, descending: bool) -> Iterable[Documents]:
+        """The documents in the order of the key, each in a group of its own. Raises GiveUp."""
+        if table.keys is None or (wanted := self._ranges(table.keys, row, is_ordered=True)) is None:
+            raise GiveUp
+        if self.access.index is None:
+            table.keys.watch(key_ranges(self.access, row))
+        else:
+            watch_all(table, self.access.index.name, self.access, row)
+        wanted = backwards(wanted) if descending else wanted
+        return zip(_read(table.keys, wanted, lambda keys: spend(max(keys, REQUEST_KEYS))), strict=True)
 
     def _ranges(self, keys: Keys, row: Row, *, is_ordered: bool) -> list[KeyRange] | None:
         """The keys to read, in the order of their values or else in that of a scan. None if it must scan."""
-        if not is_ordered and (self.key is None or not self.terms):
+        if not is_ordered and (self.key is None or not self.terms or self.access.index):
             return None
         # A survey costs less than a scan, but more than a read of some document keys.
         shapes = keys.shapes(is_needed=is_ordered and self.access.ranges is None)
@@ -265,15 +197,5 @@ def _scanned(keys: Keys, wanted: Sequence[KeyRange]) -> Documents:
     keys.watch([Range()])
 
 
-def _read(keys: Keys, wanted: Sequence[KeyRange], spend: Callable[[int], None] | None) -> Documents:
+def _read(keys: Keys, wanted: Sequence[KeyRange], spend: Spend | None) -> Documents:
     return chain.from_iterable(keys.between(each, spend) for each in wanted)
-
-
-def _first(rows: Iterable[Row], value: Evaluate, count: int) -> list[Row]:
-    """The first `count` of sorted rows, and those that tie with the last."""
-    found: list[Row] = []
-    for _, tied in groupby(rows, value):
-        found += tied
-        if len(found) >= count:
-            break
-    return found

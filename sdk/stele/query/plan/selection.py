@@ -32,9 +32,10 @@ from stele.query.plan.key_order import (
     in_key_order,
     place_of,
 )
-from stele.query.plan.key_reading import Ends
+from stele.query.plan.ordered_reading import Ends
 from stele.query.plan.rewrites.driver import rewritten
 from stele.query.plan.rewrites.early_stop import up_to_first_row
+from stele.query.plan.rewrites.failures import is_harmless
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
 from stele.query.plan.used_fields import only_copies, only_reads, used_fields
 from stele.query.syntax.schema import Index
@@ -204,7 +205,7 @@ class QueryPlanner:
         rows: Rows = lambda row: [row]  # noqa: E731
         is_ordered = False
         extreme: tuple[Sort, ...] = ()
-        totals = entry_count = first_revisions = by_key = place = None
+        totals = entry_count = first_revisions = in_order = place = None
         is_single = isinstance(node.source, Source) and bool(self.sources.used_fields)
         sorts_first = is_single and not (is_grouped or windows) and self._sorts_first(node, order)
         filters_first = is_single and not sorts_first and node.where is not None
@@ -226,10 +227,11 @@ class QueryPlanner:
                 may_stop=may_stop,
                 needs=None if windows else self._needs(node, scope, found),
                 first=(node.let, node.where, order * sorts_first) if sorts_first or filters_first else None,
-                ends=None if windows else _ends(node, order, found),
+                ends=Ends(has_let=bool(node.let)) if windows or node.let else self._ends(node, order, found),
             )
             rows, is_ordered, totals = ranged.rows, ranged.is_ordered, ranged.totals
-            entry_count, first_revisions, by_key = ranged.entry_count, ranged.first_revisions, ranged.by_key
+            entry_count, first_revisions = ranged.entry_count, ranged.first_revisions
+            in_order = ranged.in_order
             place = self._place(node.source, inner) if self.compiler.feeds_order else None
             self.compiler.feeds_order = feeds_order
         if node.let:
@@ -238,11 +240,9 @@ class QueryPlanner:
             where = self.compiler.condition(node.where, inner)
             rows = _filtered(rows, where)
             rows = rows if first_revisions is None else first_revisions.instead_of(rows, where)
-        if by_key is not None and by_key.sorts:
+        if in_order is not None:
             wanted = None if is_grouped else self._bounds(node, scope)
-            is_joined = isinstance(node.source, Join)
-            leading = self.compiler.compile(by_key.sorts[0].expression, inner) if is_joined else None
-            rows = by_key.first_rows(rows, leading, lambda row: 1 if wanted is None else wanted(row)[1])
+            rows = in_order.first_rows(rows, lambda row: 1 if wanted is None else wanted(row)[1])
         if filters_first:
             rows = _completed(rows, scope.width)
         unchecked = rows
@@ -294,6 +294,29 @@ class QueryPlanner:
         if node.distinct:
             values = _distinct(values, self._row_key(node))
         return Query(_between(values, bounds), bool(sorts))
+
+    def _ends(self, node: Select, order: Sequence[Sort], found: Sequence[Aggregate]) -> Ends | None:
+        """The orders whose first rows answer a query: ORDER BY with LIMIT, or those of MIN and MAX."""
+        if node.group is not None or node.group_name is not None:
+            return None
+        if found:
+            argument = found[0].argument
+            if argument is None or any(
+                each.function not in ("MIN", "MAX") or each.argument != argument for each in found
+            ):
+                return None
+            directions = dict.fromkeys(each.function == "MAX" for each in found)
+            sorts = tuple([Sort(argument, each, is_implied=True) for each in directions])
+            return Ends(sorts, (), is_harmless((node.source, node.where), self.binder))
+        if not order or node.limit is None or node.distinct or node.having is not None:
+            return None
+        if has_query(node.limit) or (node.offset is not None and has_query(node.offset)):
+            return None
+        columns = (
+            [each.expression for each in node.columns] if isinstance(node.columns, tuple) else [node.columns]
+        )
+        computed = (*order, *[each for each in columns if not only_copies(OnlyValue(each))])
+        return Ends((order[0],), computed, is_harmless((node.source, node.where, computed), self.binder))
 
     def _sorts_first(self, node: Select, order: Sequence[Sort]) -> bool:
         """Whether computing the columns can wait until after ORDER BY and LIMIT."""
@@ -603,28 +626,6 @@ def _extreme(node: Select, found: Sequence[Aggregate]) -> tuple[Sort, ...]:
         return ()
     is_extreme = first.function in ("MIN", "MAX")
     return (Sort(first.argument, first.function == "MAX", is_implied=True),) if is_extreme else ()
-
-
-def _ends(node: Select, order: Sequence[Sort], found: Sequence[Aggregate]) -> Ends | None:
-    """The orders whose first rows answer a query: that of ORDER BY with LIMIT, or those of MIN and MAX."""
-    if node.group is not None or node.group_name is not None or node.let:
-        return None
-    if found:
-        argument = found[0].argument
-        if argument is None or any(
-            each.function not in ("MIN", "MAX") or each.argument != argument for each in found
-        ):
-            return None
-        directions = dict.fromkeys(each.function == "MAX" for each in found)
-        return Ends(tuple([Sort(argument, each) for each in directions]))
-    if not order or node.limit is None or node.distinct or node.having is not None:
-        return None
-    if has_query(node.limit) or (node.offset is not None and has_query(node.offset)):
-        return None
-    columns = (
-        [each.expression for each in node.columns] if isinstance(node.columns, tuple) else [node.columns]
-    )
-    return Ends((order[0],), (*order, *[each for each in columns if not only_copies(OnlyValue(each))]))
 
 
 def _valued(rows: Rows, value: Evaluate) -> Values:

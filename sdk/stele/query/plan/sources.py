@@ -21,6 +21,7 @@ from stele.query.execute.resolution import Ranged
 from stele.query.execute.run import Documents, Evaluate, Holds, Row, Rows, Table, Values
 from stele.query.execute.type_checks import may_misorder
 from stele.query.plan.access_path import Access, Order, choose, order_of, wanted_index
+from stele.query.plan.choices import Choices, Chooser
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
 from stele.query.plan.index_counts import EntryCount, EntryMatch
@@ -37,7 +38,8 @@ from stele.query.plan.join_order import (
 from stele.query.plan.journal import JournalTable, is_descending, walk_of
 from stele.query.plan.journal_authors import authors_of
 from stele.query.plan.key_prefixes import prefix_terms
-from stele.query.plan.key_reading import Ends, KeyReading
+from stele.query.plan.key_reading import KeyReading
+from stele.query.plan.ordered_reading import Ends, OrderedReading
 from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.required_text import required_text
@@ -121,19 +123,20 @@ class Found(NamedTuple):
     totals: Totals | None = None
     entry_count: EntryCount | None = None
     first_revisions: FirstRevisions | None = None
-    by_key: KeyReading | None = None
+    in_order: OrderedReading | None = None
 
 
 class _Shortcuts(NamedTuple):
-    """Ways to read fewer documents than the access path has: by `by_key`, by `text`, or up to `limit`."""
+    """Ways to read fewer documents than the access path has: by `choices`, by `text`, or up to `limit`."""
 
-    by_key: KeyReading | None
+    choices: Choices
     text: Callable[[Row], Needle | None] | None
     limit: Callable[[Row], int | None] | None
 
     def documents(self, table: Table, row: Row, *, may_filter: bool) -> Documents | None:
         """The documents to read instead of those of the access path; None if there is no shortcut."""
-        if self.by_key and (found := self.by_key.documents(table, row)) is not None:
+        by_key = self.choices.by_key
+        if by_key and (found := by_key.documents(table, row)) is not None:
             return found
         if not isinstance(table, IndexedTable):
             return None
@@ -310,7 +313,7 @@ class SourcePlanner:
             rows=lambda row: ((*row, *each) for each in matches.of(row)),
             slots=frozenset(range(scope.width)),
             is_ordered=False,
-            by_key=None,
+            in_order=None,
         )
 
     def _source(self, node: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
@@ -356,7 +359,7 @@ class SourcePlanner:
         matches = self._index_matches(table, terms, inner) if any(wishes.needs) else []
         needs, where = wishes.needs, [each.node for each in wishes.where]
         totals = totals_of(table, matches, needs.aggregates, where, needs.group)
-        access, _ = choose(indexes, found, order, alternatives)
+        access, score = choose(indexes, found, order, alternatives)
         for each in (access, *access.arms):
             if each.index is not None:
                 self.used_indexes[table, each.index.name] = None
@@ -370,6 +373,10 @@ class SourcePlanner:
         if wanted and ors and not conditions:
             conditions = " OR ".join(" AND ".join(each.text for each in arm) or "…" for arm in ors[0])
         by_key = self._by_key(table, access, terms, found, inner, wishes)
+        is_open = past is None and not (access.slots or score.is_unique or self.dialect.refuses_missing)
+        rewrites = self.dialect.rewrites if is_open and not access.arms else frozenset()
+        chooser = Chooser(access, indexes, terms, _usable(found, True), inner, rewrites)
+        choices = chooser.choices(by_key, wishes.ends, wishes.order)
         summed = summed_field(needs.aggregates, terms, inner)
         if totals is not None:
             index = totals.match.index
@@ -380,14 +387,14 @@ class SourcePlanner:
                 for arm in access.arms:
                     self.steps.read(Reading(table, arm, arm.text, ()), own[0].name)
         else:
-            self.steps.read(
-                Reading(table, access, conditions, wanted, summed=summed, by_key=by_key), own[0].name
-            )
+            reading = Reading(table, access, conditions, wanted, None, summed, (), choices, indexes)
+            self.steps.read(reading, own[0].name)
         projection = None
         if (used := self.used_fields.get(table)) is not None:
             # Correcting an index's order needs the fields, so they cannot be converted late.
             is_late = wishes.first is not None and not access.order
             projection = Projection(used, used_by(wishes.first, node, scope) if is_late else used)
+            projection = choices.projection(access, projection)
         rows = self._documents(
             node,
             table,
@@ -395,13 +402,13 @@ class SourcePlanner:
             _first_rows(matches, access, wishes),
             projection,
             _Shortcuts(
-                by_key,
+                choices,
                 self._required_text(table, terms, wishes) if scope.width == 1 else None,
                 _expected(access, wishes),
             ),
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
-        planned = Found(rows, access.slots, access.is_ordered, not found, totals, by_key=by_key)
+        planned = Found(rows, access.slots, access.is_ordered, not found, totals, in_order=choices.in_order)
         if past is None and totals is None:
             return planned._replace(entry_count=self._entry_count(table, access, terms, inner, wishes))
         if past is not None and past.is_history and access.fields:
@@ -418,10 +425,10 @@ class SourcePlanner:
         scope: Scope,
         wishes: Wishes,
     ) -> KeyReading | None:
-        """Plan how the table's key narrows its scan, unless a skipped document could have a wrong type."""
+        """Plan how the table's key narrows its reading, unless a skipped document could have a wrong type."""
         past, declaration = self._past_tables.get(table), self.binder.declarations.get(table)
         is_plain = past is None or (past.moments and not past.is_history and not past.is_committed)
-        if access.index or access.arms or not is_plain or self.dialect.has_exact_values:
+        if access.arms or not is_plain or self.dialect.has_exact_values:
             return None
 
         def is_declared(expressions: object) -> bool:
@@ -558,6 +565,17 @@ class SourcePlanner:
         readings = self._readings
         of_value = _binding(node, lambda row: _ranged(row[0].tables[table]))
 
+        def planned(found: Table, row: Row, *, keeps: bool) -> Documents:
+            if (fewer := shortcuts.documents(found, row, may_filter=reads_all and not keeps)) is not None:
+                return fewer
+            if keeps and Rewrite.EARLY_STOP in self.dialect.rewrites:
+                return found.shared_documents()
+            if reads_all:
+                return found.documents(keep=keeps)
+            if isinstance(found, ProvableTable):
+                return found.accessed(access, row, first(row))
+            return documents_of(found, access, row, in_any_order=not access.is_ordered)
+
         def documents(row: Row) -> Iterable[Row]:
             found = self._checked_source(row[0].tables[table], node)
             if not isinstance(found, Table):
@@ -565,14 +583,7 @@ class SourcePlanner:
             keeps = reads_all and readings[table] > 1 and found.is_worth_keeping()
             if projection is not None and found.projected is not None:
                 found = found.projected(projection._replace(first=projection.used) if keeps else projection)
-            if (fewer := shortcuts.documents(found, row, may_filter=reads_all and not keeps)) is not None:
-                pairs = fewer
-            elif reads_all:
-                pairs = found.documents(keep=keeps)
-            elif isinstance(found, ProvableTable):
-                pairs = found.accessed(access, row, first(row))
-            else:
-                pairs = documents_of(found, access, row, in_any_order=not access.is_ordered)
+            pairs = shortcuts.choices.documents(found, row, partial(planned, found, row, keeps=keeps))
             return _with_documents(node, row, pairs)
 
         return documents
@@ -618,8 +629,8 @@ class SourcePlanner:
             rows = _only(rows, self._early(wishes.where, left.width, both.width, low))
         before = frozenset(slot for slot in used if slot < scope.width)
         rows = _counting(rows) if self.dialect.counts_reads else rows
-        by_key = lefts.by_key if keeps_order else None
-        return Found(rows, before, keeps_order and lefts.is_ordered, lefts.is_all, by_key=by_key)
+        in_order = lefts.in_order if keeps_order else None
+        return Found(rows, before, keeps_order and lefts.is_ordered, lefts.is_all, in_order=in_order)
 
     def _matches(
         self,

@@ -1,0 +1,85 @@
+"""Choose among several indexes at run time, by counting their entries.
+
+`status = 'paid' AND created > ?` is planned for the index on `status`, which may select half the table. A run
+begins with the planned index, so a short lookup counts nothing. If the documents go on, it counts the entries
+of the other indexes up to a cap. If one has far fewer, the remaining documents come from that index.
+
+They are sorted into the order of the planned index, so rows and errors keep their order. Every index finds
+all documents that meet the conditions or fail in them (`compiler.of_parts`). A count is not a read: it enters
+neither the answer nor a transaction's read set, which gets the ranges whose documents are read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import islice
+from operator import itemgetter
+from typing import NamedTuple
+
+from stele.query.execute.run import Documents, Row, Table
+from stele.query.plan.access_path import Access, by_each
+from stele.query.plan.index_reading import IndexedTable, documents_of, in_order_of, ranges_of
+from stele.query.plan.terms import Term
+from stele.query.syntax.schema import Index
+
+UNCOUNTED_DOCUMENTS = 32
+"""The documents of the planned index that are read before any count: its first page."""
+
+ROUNDS = ((UNCOUNTED_DOCUMENTS, 512), (256, 4_096))
+"""After so many documents, look for an index with fewer than so many entries, which are sorted in memory."""
+
+RIVALS_MAX = 3
+
+
+class CountedChoice(NamedTuple):
+    """The planned search of an index, and the `rivals` that serve other conditions."""
+
+    planned: Access
+    rivals: tuple[Access, ...]
+
+    @classmethod
+    def of(cls, planned: Access, indexes: Sequence[Index], terms: Sequence[Term]) -> CountedChoice:
+        """Find the rivals. `terms` must not depend on other tables."""
+        ranked = sorted(by_each(indexes, terms), key=itemgetter(1), reverse=True)
+        rivals: list[Access] = []
+        for access, _ in ranked:
+            if not any(access.conditions <= each.conditions for each in (planned, *rivals)):
+                rivals.append(access)
+        return cls(planned, tuple(rivals[:RIVALS_MAX]))
+
+    def fewest_entries(self, table: IndexedTable, row: Row, most: int) -> int:
+        """The entries of the smallest search, up to `most`. 0 if they cannot be counted."""
+        for access in (self.planned, *self.rivals):
+            most = most and (_count(table, access, row, most) or 0)
+        return most
+
+    def documents(self, table: Table, row: Row, planned: Documents) -> Documents:
+        """Yield the `planned` documents, or at least those that a rival finds, too."""
+        rest, seen = iter(planned), set[str]()
+        for read, most in ROUNDS:
+            for each in islice(rest, read - len(seen)):
+                seen.add(each[0])
+                yield each
+            if len(seen) < read or not isinstance(table, IndexedTable):
+                break
+            if (rival := self._smaller(table, row, read, most)) is not None:
+                others = [each for each in documents_of(table, rival, row) if each[0] not in seen]
+                yield from in_order_of(self.planned, others)
+                return
+        yield from rest
+
+    def _smaller(self, table: IndexedTable, row: Row, read: int, most: int) -> Access | None:
+        """The smallest rival, if it has under `most` entries, and under half of those yet to be read."""
+        best = None
+        for rival in self.rivals:
+            if (entries := _count(table, rival, row, most)) is not None and entries < most:
+                best, most = rival, entries
+        enough = read + 2 * most + 1
+        return best if best and _count(table, self.planned, row, enough) == enough else None
+
+
+def _count(table: IndexedTable, access: Access, row: Row, most: int) -> int | None:
+    if access.index is None or table.count_up_to is None:
+        return None
+    name = access.index.name
+    return table.count_up_to(name, ranges_of(access, row, table.indexes.fields(name)), most)
