@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import NoReturn
 
 import msgspec
 
 from node import limits
 from node.query.messages import StatementRequest
 from node.query.qldb_records import Conversion
-from node.query.reading import Page, Wanted
 from node.service.query_workers import QueryWorkers
 from node.service.sender import Sender
 
@@ -30,11 +30,11 @@ class Conversions:
         if _is_small(conversion):
             return conversion.execute()
 
-        async def read_page(wanted: Wanted) -> Page:
-            raise TypeError("a conversion needs no documents")
+        async def refuse(_: object) -> NoReturn:
+            raise TypeError("a conversion reads no documents, and has only its answer")
 
         ask = StatementRequest("", [], [], conversion=msgspec.msgpack.encode(conversion))
-        return (await self.workers.whole(ask, read_page)).lines
+        return (await self.workers.run(ask, refuse, refuse)).lines
 
 
 def _is_small(conversion: Conversion) -> bool:

@@ -6,14 +6,14 @@ member `$ion` (stele.qldb.document), which statements in Ion decode, and others 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Literal, Protocol
 
 from node.query.pages import Page
 from node.query.revisions import read_revisions
 from node.stamps import next_id
 from stele.query.values.answers import document_of, json_of
-from stele.query.values.documents import read
+from stele.query.values.documents import read, read_page
 from stele.query.values.model import Literals, Value
 from stele.query.values.parameters import values_of
 from stele.query.values.projection import Projection
@@ -22,6 +22,8 @@ from stele.rules.value_types import Types
 
 CodecName = Literal["json", "ion"]
 
+_WHOLE = Projection()
+
 
 class Codec(Protocol):
     @property
@@ -29,6 +31,10 @@ class Codec(Protocol):
 
     def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
         """Decode a document from its canonical JSON."""
+        ...
+
+    def documents(self, payloads: Sequence[bytes], declaration: Declaration | None) -> Iterable[Value]:
+        """Decode the documents of a page."""
         ...
 
     def revision(
@@ -70,11 +76,14 @@ class JsonCodec:
     def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
         return read(payload, declaration)
 
+    def documents(self, payloads: Sequence[bytes], declaration: Declaration | None) -> Iterable[Value]:
+        return read_page(payloads, declaration, _WHOLE)
+
     def revision(
         self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None
     ) -> Value:
         page = Page([("", payload)])
-        return read_revisions(page, declaration, Projection())[0]
+        return read_revisions(page, declaration, _WHOLE)[0]
 
     def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
         return values_of(given, types)

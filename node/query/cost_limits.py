@@ -28,7 +28,14 @@ It exceeds TREE_NODES_MAX because that dialect expands `*` and makes each column
 
 PAGES_MAX = 6
 DOCUMENTS_MAX = INDEX_FIRST_PAGE_ROWS
-"""A second page of an index must wait for its turn, and the node would then begin the statement again."""
+
+SKIPPED_KEYS_MAX = 256
+
+READING_S_MAX = 0.002
+"""The processor time in storage after which a run reads no further page.
+
+A small page can take long, because storage steps over deleted documents and old revisions.
+"""
 
 DOCUMENT_PARTS_MAX: Mapping[CodecName, int] = {"json": 512, "ion": 64}
 """The most values in the documents that a statement may read on the event loop, by codec.
@@ -61,7 +68,7 @@ _STATEMENTS = (tree.Select, tree.Insert, tree.Update, tree.Delete)
 _PARTS = (
     *(tree.Source, tree.Column, tree.Star, tree.OnlyValue, tree.Returning, tree.Assign, tree.Remove),
     *(tree.Literal_, tree.Parameter, tree.Name, tree.Path, tree.Field, tree.Index),
-    *(tree.Object, tree.Collection, tree.Operation, tree.IsType),
+    *(tree.Object, tree.Collection, tree.Operation, tree.IsType, tree.Sort),
 )
 _OPERATORS = frozenset(("=", "<>", "!=", "<", "<=", ">", ">=", "AND", "OR", "NOT", "+", "-", "*", "/"))
 _POSTGRES_MARKS = _OPERATORS | {"(", ")", ",", ".", ";", "::"}
@@ -76,6 +83,8 @@ def are_small(pages: Sequence[Page], codec: CodecName) -> bool:
     """Whether a statement's pages are few and small enough to decode on the event loop."""
     documents = [each for page in pages for _, each in page.documents]
     if len(pages) > PAGES_MAX or len(documents) > DOCUMENTS_MAX:
+        return False
+    if sum([page.skipped for page in pages]) > SKIPPED_KEYS_MAX:
         return False
     if sum(map(len, documents)) > READ_SIZE_BYTES_MAX[codec]:
         return False
@@ -144,13 +153,16 @@ def _check_number(number: float | Decimal) -> None:
 def cheap_names(statement: str, plan: Plan) -> frozenset[str] | None:
     """A statement's case-folded identifiers, or None if its plan is too costly for the event loop.
 
-    A cheap plan is short, reads at most one table, by key or by equality on an index, and has only
-    expressions whose cost is linear in their operands.
+    A cheap plan is short, reads at most one table, and has only expressions whose cost is linear in their
+    operands. It reads by key, by equality on an index, or up to a LIMIT. `are_small` judges each run.
     """
     root = plan.tree
     if len(statement) > STATEMENT_LENGTH_MAX or not isinstance(root, _STATEMENTS) or plan.past_tables:
         return None
-    if len(plan.readings) != (not isinstance(root, tree.Insert)) or not all(map(_reads_few, plan.readings)):
+    if len(plan.readings) != (not isinstance(root, tree.Insert)):
+        return None
+    has_limit = isinstance(root, tree.Select) and root.limit is not None
+    if not has_limit and not all(map(_reads_few, plan.readings)):
         return None
     types: Sequence[str] | None = getattr(plan, "parameter_names", None)  # Only in PostgreSQL's dialect.
     if types is not None and not _is_cheap_postgres(statement, types):
@@ -194,6 +206,11 @@ def _is_cheap_postgres(statement: str, parameter_types: Sequence[str]) -> bool:
 
 def _is_resolved_call(node: tree.Node) -> bool:
     return isinstance(node, tree.Call) and (node.routine is not None or node.function == "UTCNOW")
+
+
+def is_by_key(plan: Plan) -> bool:
+    """Whether a plan finds its documents by their keys alone."""
+    return all(each.access.index is None and _reads_few(each) for each in plan.readings)
 
 
 def _reads_few(reading: Reading) -> bool:

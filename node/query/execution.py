@@ -290,7 +290,11 @@ def execute(
                 )
                 changed = replace(changed, sources=planned.sources(parameters, context) or None)
             return replace(
-                changed, documents_read=context.rows, statement=shown, warnings=tuple(context.warnings)
+                changed,
+                documents_read=context.rows,
+                statement=shown,
+                warnings=tuple(context.warnings),
+                locks=context.locks,
             )
         rows = planned.rows(readers, parameters, context)
         if ask.is_cosigned:

@@ -1,25 +1,25 @@
 """Runs cheap statements in the node's process, with the same code as the workers.
 
-Most pages are available without waiting. The evaluator is synchronous, so if a read must wait, the statement
-is aborted and rerun once the page has arrived. A statement that exceeds a cost limit moves to a worker, with
-the pages already read. Its next runs go straight to a worker, until one of them stays within the limits.
+A run reads its pages from storage, and ends within one step of the event loop. Only a counter can make it
+wait. The evaluator is synchronous, so the statement then begins again, with the pages that it has. A
+statement that exceeds a cost limit moves to a worker with these pages. Its next runs go straight to a worker,
+until one of them stays within the limits.
 """
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Generator, Mapping, Sequence
-from types import coroutine
-from typing import Any, cast
+from collections.abc import Iterable, Mapping, Sequence
+from time import thread_time
+from typing import Any, Protocol
 
 from msgspec import msgpack
 
 from node.query.codec import CodecName
-from node.query.cost_limits import RUN_VALUES_MAX, TooCostly, ValueBudget, are_small
+from node.query.cost_limits import READING_S_MAX, RUN_VALUES_MAX, TooCostly, ValueBudget, are_small, is_by_key
 from node.query.execution import REFUSED, Prepared, codec_named, execute, refusal_of, schemas_of
-from node.query.lookup import LookupResult, ReadDocument, is_lookup, look_up
 from node.query.messages import Answer, Lacks, Read, Refusal, Rows, StatementRequest
 from node.query.node_plans import NodePlans
-from node.query.reading import Page, Wanted
+from node.query.pages import Page, SkipNumbers, TakeNumbers, Wanted
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
 from stele.query.values.names import fold
@@ -27,9 +27,29 @@ from stele.rules.declaration import Declaration
 from stele.rules.references import keys_of
 from stele.rules.value_types import Types
 
-_LEFT_TO_GENERAL_PATH = (TooCostly, *REFUSED)
+_Counting = TakeNumbers | SkipNumbers
 
-_ReadPage = Callable[[Wanted], Awaitable[Page]]
+
+class Source(Protocol):
+    """A statement's access to the node's storage (`StatementReads`)."""
+
+    def read(self, wanted: Wanted) -> Page | None: ...
+
+    async def page(self, wanted: Wanted) -> Page: ...
+
+
+class MustWait(Exception):
+    """A run needs numbers of a counter. It can begin again after `Attempt.fetch`."""
+
+    def __init__(self, wanted: Wanted) -> None:
+        self.wanted = wanted
+
+
+class _ReadFailed(Exception):
+    """Carries an error of storage past the evaluator, which could take it for an error of the statement."""
+
+    def __init__(self, error: Exception) -> None:
+        self.error = error
 
 
 class InNode:
@@ -38,7 +58,7 @@ class InNode:
     def __init__(self) -> None:
         self.plans = NodePlans()
 
-    def attempt(self, ask: StatementRequest, read_page: _ReadPage) -> Attempt | None:
+    def attempt(self, ask: StatementRequest, source: Source) -> Attempt | None:
         """Prepare to run a statement in the node; None if it needs a worker."""
         if (admitted := self.plans.admitted(ask)) is None:
             return None
@@ -46,25 +66,7 @@ class InNode:
         if ask.postgres is not None and ask.writes_max:
             tables = with_linked(tables, ask.tables)
         prepared = self.plans.prepared(admitted, schemas_of(tables))
-        return prepared and Attempt(admitted.ask, prepared, tables, read_page)
-
-    def look_up(
-        self, ask: StatementRequest, named: Callable[[frozenset[str]], tuple[Table, ...]], read: ReadDocument
-    ) -> LookupResult | None:
-        """Run a SELECT by key at once; None if it needs the general path. Raises what `read` raises.
-
-        `named` maps case-folded table names to the schemas that the client may access, without statistics.
-        """
-        if ask.describes or ask.as_of_us is not None or (admitted := self.plans.admitted(ask)) is None:
-            return None
-        tables = named(admitted.names)
-        prepared = self.plans.prepared(admitted, tables)
-        if prepared is None or not is_lookup(prepared.plan):
-            return None
-        try:
-            return look_up(admitted.ask, prepared, tables, _BoundedCodec(ask.codec), read)
-        except _LEFT_TO_GENERAL_PATH:
-            return None
+        return prepared and Attempt(admitted.ask, prepared, tables, source)
 
 
 def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
@@ -76,33 +78,6 @@ def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
     ]
 
 
-class _Interrupted(Exception):
-    """A page read has to wait, or has failed. Awaiting `rest` returns the page or raises the error."""
-
-    def __init__(self, wanted: Wanted, rest: Awaitable[Page]) -> None:
-        self.wanted = wanted
-        self.rest = rest
-
-
-@coroutine
-def _resumed(steps: Generator[Any, None, Page], awaited: Any) -> Generator[Any, None, Page]:
-    """Continue a coroutine that has begun and waits for `awaited`, as `await` would."""
-    try:
-        while True:
-            try:
-                yield awaited
-            except BaseException as error:  # Such as a cancellation, which the coroutine must see.
-                awaited = steps.throw(error)
-            else:
-                return (yield from steps)
-    except StopIteration as end:
-        return cast(Page, end.value)
-
-
-async def _raised(error: Exception) -> Page:
-    raise error
-
-
 class Attempt:
     """An attempt to run one statement in the node's process.
 
@@ -110,65 +85,72 @@ class Attempt:
     """
 
     def __init__(
-        self, ask: StatementRequest, prepared: Prepared, tables: Sequence[Table], read_page: _ReadPage
+        self, ask: StatementRequest, prepared: Prepared, tables: Sequence[Table], source: Source
     ) -> None:
         self.sent: list[Lacks | Rows | Read] = []
+        self.is_by_key = is_by_key(prepared.plan)
         self._ask = ask
         self._prepared = prepared
         self._tables = tables
-        self._read_page = read_page
+        self._source = source
         self._values = _BoundedCodec(ask.codec)
-        self._read: list[tuple[Wanted, Page]] = []
-        self._replayed = 0
+        self._wanted: list[Wanted] = []
+        self._pages: list[Page] = []
+        self._used = 0
+        self._reading_s = 0.0
 
-    async def run(self) -> Answer | Refusal | None:
-        """Run the statement. Returns None if it exceeds a cost limit. Errors of page reads propagate."""
-        while True:
-            try:
-                return self._run()
-            except TooCostly:
-                return None
-            except _Interrupted as interrupted:
-                wanted, rest = interrupted.wanted, interrupted.rest
-            self._read.append((wanted, await rest))
-
-    async def page(self, wanted: Wanted) -> Page:
-        """Read a page after the statement has moved to a worker, reusing the pages already read."""
-        if self._read and self._read[0][0] == wanted:
-            return self._read.pop(0)[1]
-        return await self._read_page(wanted)
-
-    def _run(self) -> Answer | Refusal:
-        self.sent, self._replayed = [], 0
+    def run(self) -> Answer | Refusal | None:
+        """Run the statement; None if it exceeds a cost limit. Raises MustWait, and what the source raises."""
+        self.sent, self._used = [], 0
         self._values.allowance = ValueBudget(RUN_VALUES_MAX[self._ask.codec])
         try:
             return execute(
-                self._ask, self._prepared, self._tables, self._values, self._replay, self.sent.append
+                self._ask, self._prepared, self._tables, self._values, self._read, self.sent.append
             )
-        except (MemoryError, RecursionError) as error:
-            raise TooCostly from error  # A worker has other limits.
+        except (TooCostly, MemoryError, RecursionError):  # A worker has other limits.
+            return None
         except REFUSED as error:
             return refusal_of(error, self._ask)
+        except _ReadFailed as failed:
+            cause = failed.error
+        raise cause
 
-    def _replay(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
-        if self._replayed == len(self._read):
-            self._read.append((wanted[0], self._at_once(wanted[0])))
-        asked, page = self._read[self._replayed]
-        if asked != wanted[0] or not are_small([each for _, each in self._read], self._ask.codec):
+    async def fetch(self, wanted: Wanted) -> None:
+        """Read the page for which a run has to wait."""
+        self._pages.append(await self._source.page(wanted))
+        self._wanted.append(wanted)
+
+    async def page(self, wanted: Wanted) -> Page:
+        """Read a page after the statement has moved to a worker, reusing the pages already read."""
+        if self._wanted[:1] != [wanted]:
+            return await self._source.page(wanted)
+        del self._wanted[0]
+        return self._pages.pop(0)
+
+    def _read(self, several: Sequence[Wanted]) -> Sequence[Page]:
+        wanted, place = several[0], self._used
+        if place == len(self._pages):
+            self._pages.append(self._stored(wanted))
+            self._wanted.append(wanted)
+        if self._wanted[place] != wanted or not are_small(self._pages, self._ask.codec):
             raise TooCostly
-        self._replayed += 1
-        return [page]
+        self._used += 1
+        return self._pages[place : place + 1]
 
-    def _at_once(self, wanted: Wanted) -> Page:
-        """Read a page without waiting. Raises _Interrupted."""
-        steps = self._read_page(wanted).__await__()
+    def _stored(self, wanted: Wanted) -> Page:
+        if isinstance(wanted, _Counting):
+            raise MustWait(wanted)
+        if self._reading_s > READING_S_MAX:
+            raise TooCostly
+        began_s = thread_time()
         try:
-            awaited = next(steps)
-        except StopIteration as end:
-            return cast(Page, end.value)
-        except Exception as error:  # A read error must not be reported as the statement's error.
-            raise _Interrupted(wanted, _raised(error)) from None
-        raise _Interrupted(wanted, _resumed(steps, awaited))
+            page = self._source.read(wanted)
+        except Exception as error:
+            raise _ReadFailed(error) from None
+        self._reading_s += thread_time() - began_s
+        if page is None:
+            raise TooCostly
+        return page
 
 
 class _BoundedCodec:
@@ -187,6 +169,11 @@ class _BoundedCodec:
         value = self._values.document(payload, declaration)
         self.allowance.spend(value)
         return value
+
+    def documents(self, payloads: Sequence[bytes], declaration: Declaration | None) -> Iterable[Value]:
+        values = [*self._values.documents(payloads, declaration)]
+        self.allowance.spend(values)
+        return values
 
     def revision(
         self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import base64
 import math
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
 from typing import Any
 
@@ -38,6 +38,9 @@ class IonCodec:
 
     def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
         return from_ion(declared.typed(from_json(payload), declaration))
+
+    def documents(self, payloads: Sequence[bytes], declaration: Declaration | None) -> Iterable[Value]:
+        return (self.document(each, declaration) for each in payloads)
 
     def revision(
         self, payload: bytes, outlines: Mapping[int, str], declaration: Declaration | None = None

@@ -155,6 +155,8 @@ class CountEntries(_Request, frozen=True):
 
     index: str
     ranges: _Ranges
+    most: int | None = None
+    """If set, an estimate suffices: it may stop at this number, and ignore a transaction's writes."""
 
 
 class GroupTotals(_Request, frozen=True):

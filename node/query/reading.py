@@ -237,6 +237,7 @@ class Tables(dict[str | Past, Documents]):
             if not self._keeps_pages:
                 reader.expect(INDEX_FIRST_PAGE_ROWS)
                 found.expect = reader.expect
+                found.count_up_to = indexes.count_up_to if wanted.past is None else None
                 # A search by bytes would miss initial values.
                 found.containing = reader.containing if self._prefers_speed and link is self._link else None
             if self._prefers_speed:
@@ -322,6 +323,11 @@ class _Indexes:
             return None  # This bounds the request's size.
         (page,) = self._ask([CountEntries(self._table.name, index, tuple(wanted))])
         return None if page.total is None else page.total[0]
+
+    def count_up_to(self, index: str, wanted: Sequence[Range], most: int) -> int | None:
+        entries = entries_in(wanted, self.declared(index), INDEX_VALUES_SIZE_BYTES_MAX)
+        (page,) = self._ask([CountEntries(self._table.name, index, tuple(entries), most)])
+        return None if page.total is None else min(page.total[0], most)
 
     def subtotals(
         self, index: str, ranges: Sequence[index_keys.Range], fields: int

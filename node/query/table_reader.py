@@ -325,7 +325,8 @@ class TableReader(Pager):
                 (key, self._values.revision(each, page.outlines, declared))
                 for (key, each), declared in zip(page.documents, several or repeat(declaration), strict=False)
             )
-        return ((key, self._values.document(each, declaration)) for key, each in page.documents)
+        found = self._values.documents([each for _, each in page.documents], declaration)
+        return zip([key for key, _ in page.documents], found, strict=True)
 
     def _count(self, revision: Value) -> None:
         self._completed += 1

@@ -129,13 +129,9 @@ class QueryWorkers:
     _idle: list[_Worker] = field(default_factory=list, init=False)
     _running: list[_Running] = field(default_factory=list, init=False)
 
-    async def answer(
-        self, ask: StatementRequest, read_page: ReadPage, take: TakeRows, all_tables: AllTables | None = None
-    ) -> Answer:
-        """Run a statement, and pass all of its rows to `take`. Raises as `run` does."""
-        found = await self.run(ask, read_page, take, all_tables)
-        await take(found.lines)
-        return found
+    def limited(self, ask: StatementRequest) -> StatementRequest:
+        """Add the limit on scans to a request."""
+        return replace(ask, scanned_max=QUERY_SCANNED_MAX, refuses_scans=self.allowed.is_strict)
 
     async def run(
         self, ask: StatementRequest, read_page: ReadPage, take: TakeRows, all_tables: AllTables | None = None
@@ -146,46 +142,12 @@ class QueryWorkers:
         makes. Raises Problem (overloaded, query-invalid, query-too-large), and what `read_page` and `take`
         raise.
         """
-        ask = replace(ask, scanned_max=QUERY_SCANNED_MAX, refuses_scans=self.allowed.is_strict)
-        attempt = self.in_node.attempt(ask, read_page)
-        if attempt is None:
-            found = await self._in_worker(ask, read_page, take)
-        elif (ran := await attempt.run()) is None:
-            self.in_node.plans.dismiss(ask)
-            found = await self._in_worker(ask, attempt.page, take)
-        else:
-            found = ran
-            for each in attempt.sent:
-                await self._note(each, ask, take)
+        found = await self._in_worker(ask, read_page, take)
         is_unplanned = isinstance(found, Refusal) and found.is_unplanned
         # An error may suggest any table.
         if is_unplanned and all_tables is not None and len(tables := all_tables()) > len(ask.tables):
             found = await self._in_worker(replace(ask, tables=tables), read_page, take)
-        if isinstance(found, Refusal):
-            raise Problem(
-                found.kind,
-                found.message,
-                field=found.field,
-                rule=found.rule,
-                sqlstate=found.sqlstate,
-                position=found.position,
-                table=found.table,
-                constraint=found.constraint,
-                duplicate=found.duplicate,
-            )
-        return found
-
-    async def whole(
-        self, ask: StatementRequest, read_page: ReadPage, all_tables: AllTables | None = None
-    ) -> Answer:
-        """Run a statement, and return all of its rows in `Answer.lines`. Raises as `run` does."""
-        pieces: list[bytes] = []
-
-        async def take(lines: bytes) -> None:
-            pieces.append(lines)
-
-        found = await self.answer(ask, read_page, take, all_tables)
-        return replace(found, lines=b"".join(pieces))
+        return accepted(found)
 
     async def _in_worker(
         self, ask: StatementRequest, read_page: ReadPage, take: TakeRows
@@ -201,7 +163,7 @@ class QueryWorkers:
             self.in_node.plans.admit(ask, found.cheap_names)
         return found
 
-    async def _note(self, message: Lacks | Rows | Read, ask: StatementRequest, take: TakeRows) -> None:
+    async def note(self, message: Lacks | Rows | Read, ask: StatementRequest, take: TakeRows) -> None:
         """Pass on the rows or statistics of a running statement."""
         if isinstance(message, Rows):
             await take(message.lines)
@@ -356,7 +318,7 @@ class QueryWorkers:
             while isinstance(found := decode_answer(await receive_async(answers)), (Lacks, Rows, Read)):
                 if isinstance(found, Lacks):
                     running.missing_indexes = found.indexes
-                await self._note(found, ask, take)
+                await self.note(found, ask, take)
             if not isinstance(found, Wants):
                 return found
             message = await _read_pages(found, read_page)
@@ -364,6 +326,23 @@ class QueryWorkers:
     async def close(self) -> None:
         while self._idle:
             await end_async(self._idle.pop().process)
+
+
+def accepted(found: Answer | Refusal) -> Answer:
+    """Raise Problem for a refusal."""
+    if isinstance(found, Answer):
+        return found
+    raise Problem(
+        found.kind,
+        found.message,
+        field=found.field,
+        rule=found.rule,
+        sqlstate=found.sqlstate,
+        position=found.position,
+        table=found.table,
+        constraint=found.constraint,
+        duplicate=found.duplicate,
+    )
 
 
 async def _read_pages(wants: Wants, read_page: ReadPage) -> Given:

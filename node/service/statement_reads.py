@@ -12,6 +12,7 @@ import msgspec
 from msgspec.json import encode
 
 from node import limits
+from node.access.read_notes import ReadNotes
 from node.access.roles import require
 from node.ledger.past import NotPast, TimeAhead
 from node.ledger.transaction import Transaction
@@ -50,15 +51,25 @@ from node.query.revisions import MEMBERS
 from node.service.document_history import page_of_versions
 from node.service.journal_changes import Extent, JournalChanges
 from node.service.mirror_reads import MirrorReads
-from node.service.query_workers import ReadPage
 from node.service.revision_texts import RevisionTexts
 from node.service.scan_choice import prefers_scan
 from node.service.schema.counters import Counters
 from node.service.sender import Sender
 from node.service.stale_values import current_contents
 from node.service.statement_columns import columns_page
-from node.service.statement_tables import hold_tables
+from node.service.statement_tables import HeldIndexes, usable_tables
 from node.service.statement_tables import tables_of as tables_of
+from node.service.stored_pages import (
+    Part,
+    Stored,
+    addends,
+    has_content,
+    index_range_of,
+    stored_page,
+    total_page,
+    watch_ranges,
+    with_field,
+)
 from node.service.views import Views, check_complete
 from stele.format.index_keys import Range
 from stele.format.names import is_table_id, make_table_id, table_name
@@ -80,7 +91,7 @@ from stele.rules.references import with_keys
 from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.table import TableEntry
 from storage.errors import BlockUnknown, TableUnknown
-from storage.index.reading import IndexInfo, IndexRange
+from storage.index.reading import IndexInfo
 from storage.ledger_state import CATALOGUE_TABLE, CatalogueEntry
 from storage.subtotals import Addend, Subtotals
 from storage.view import Content, Revision, RevisionPlace, TableInfo, View
@@ -108,6 +119,8 @@ _Unnamed = (
 )
 """Requests that do not add their table to the set of tables that the statement has read."""
 
+_OfIndex = ByIndex | SurveyIndex | WatchRanges | Total | CountEntries
+
 _decode_entry = msgspec.json.Decoder(CatalogueEntry).decode
 
 
@@ -126,6 +139,9 @@ class StatementReads:
     """Allocates values of serial columns. Set only if the statement may write in `transaction`."""
     names: set[str] = field(default_factory=set, init=False)
     """The tables that the statement has read."""
+    _notes: ReadNotes | None = field(default=None, init=False)
+    _statement: str = field(default="", init=False)
+    _indexes: HeldIndexes = field(default_factory=dict, init=False)
     _former: dict[Moment, View] = field(default_factory=dict, init=False)
     """Cached views of the past, by moment. Each view keeps its indexes readable."""
     _texts: dict[int, RevisionTexts] = field(default_factory=dict, init=False)
@@ -141,127 +157,123 @@ class StatementReads:
             require(self.sender.principal, "read", self.view.ledger, name)
 
     @contextmanager
-    def tables(self, statement: str | None = None) -> Iterator[list[Table]]:
+    def tables(self, statement: str | None = None, *, is_pinned: bool = True) -> Iterator[list[Table]]:
         """Yield the tables that the client may read or write, and pin their indexes until exit.
 
         To the statement, other tables do not exist. With `statement`, only those that it may use are yielded.
+        Without `is_pinned`, the caller must call `pin` before it waits.
         """
         if self.transaction is not None:
             self.transaction.has_plans = True
         try:
-            yield hold_tables(self.view, self.sender.principal, self.transaction, statement)
+            found, self._indexes = usable_tables(
+                self.view, self.sender.principal, self.transaction, statement
+            )
+            if is_pinned:
+                self.pin()
+            yield found
         finally:
             self.view.release_indexes()
             self._former.clear()
             self._subtotals.clear()
             self._addends = None
 
-    async def _survey(self, wanted: SurveyIndex) -> Page:
-        async with self.views.reads.slice():
-            survey = self.view.index_survey(wanted.table, wanted.index, wanted.rows)
-            if survey is None or survey.after is not None:
-                return Page([], None if survey is None else "")
-            if self.transaction is not None:
-                survey = self.transaction.with_writes(wanted.table, wanted.index, survey)
-        return Page([], contents=survey.contents)
+    def log_for(self, ask: StatementRequest) -> None:
+        """Record the following pages for the log of reads, if the node keeps one."""
+        self._notes, self._statement = self.sender.read_notes, ask.statement
+        if self._notes is not None:
+            self._notes.is_postgres = ask.postgres is not None
 
-    async def _survey_keys(self, wanted: SurveyKeys) -> Page:
-        view = await self._view_of(wanted.table, wanted.past) if wanted.past else self.view
-        async with self.views.reads.slice():
-            survey = view.key_survey(wanted.table)
-            if survey is None or survey.after is not None:
-                return Page([], None if survey is None else "")
-            if self.transaction is not None and wanted.past is None:
-                survey = self.transaction.with_keys(wanted.table, survey)
-        return Page([], shapes=survey.shapes)
-
-    async def _between(self, wanted: Between) -> Page:
-        past = wanted.past if isinstance(wanted.past, Snapshot) else None
-        view = await self._view_of(wanted.table, past) if past else self.view
-        source = view if past or self.transaction is None else self.transaction
-        async with self.views.reads.slice():
-            documents, after, skipped = source.between(
-                wanted.table, wanted.keys, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
-            )
-        declarations = [await self._declaration(wanted.table, past)] if past and documents else []
-        return Page(documents, after, declarations=declarations, skipped=skipped)
-
-    def pages_for(self, ask: StatementRequest) -> ReadPage:
-        """Return a function that reads pages for the statement, and records them for the read log."""
-        notes = self.sender.read_notes
-        if notes is None:
-            return self.page
-        notes.is_postgres = ask.postgres is not None
-
-        async def noted(wanted: Wanted) -> Page:
-            if isinstance(wanted, CountEntries) and notes.log.covers(self.view.ledger, wanted.table):
-                return Page([])  # The log names the documents that are counted.
-            page = await self.page(wanted)
-            if isinstance(wanted, WalkChanges):
-                keys = None if wanted.walk.keys is None else sorted(wanted.walk.keys)
-                for name in dict(page.documents):
-                    notes.examined(self.view.ledger, name, ask.statement, keys)
-            elif (
-                page.documents or (page.skipped and isinstance(wanted, Scan))
-            ) and wanted.table not in INFORMATION_SCHEMA:
-                is_scan = isinstance(wanted, Scan) and not wanted.prefix
-                keys = None if is_scan else [key for key, _ in page.documents]
-                notes.examined(self.view.ledger, self._table(wanted.table), ask.statement, keys)
-            elif page.subtotals or (page.total and page.total[0]):  # The keys of its documents are not known.
-                notes.examined(self.view.ledger, self._table(wanted.table), ask.statement, None)
-            return page
-
-        return noted
+    def pin(self) -> None:
+        """Keep the indexes of `tables` readable as they are now. This opens iterators of the store."""
+        self.view.hold_again(self._indexes)
 
     def _table(self, name: str) -> str:
         """Translate a table name in the statement to the name or id that the catalogue uses."""
         return name
 
+    def read(self, wanted: Wanted) -> Page | None:
+        """Read a page of the present in one step; None if the request needs `page`. Raises as `page` does."""
+        if not self._admits(wanted):
+            return Page([])
+        if isinstance(wanted, _OfIndex):
+            self.pin()
+        if isinstance(wanted, Stored) and getattr(wanted, "past", None) is None:
+            return self._noted(wanted, stored_page(self.view, self.transaction, wanted))
+        if isinstance(wanted, WithoutDropped) and wanted.past is None:
+            return self._noted(wanted, self._without_dropped(self.view, self.transaction, wanted))
+        if isinstance(wanted, Total | CountEntries):
+            parts = [*islice(addends(self.view, self.transaction, wanted), TOTALS_AT_ONCE)]
+            return self._noted(wanted, total_page(parts)) if len(parts) < TOTALS_AT_ONCE else None
+        return None
+
     async def page(self, wanted: Wanted) -> Page:
-        """Read a page. Raises Problem, and what reading a view or a transaction raises."""
-        if _reads_present(wanted):
+        """Read any page, taking turns with other work.
+
+        Raises Problem, and what reading a view or a transaction raises.
+        """
+        return self._noted(wanted, await self._page(wanted)) if self._admits(wanted) else Page([])
+
+    def _admits(self, wanted: Wanted) -> bool:
+        """Check a request, and remember its table. False if it is declined."""
+        if isinstance(wanted, CountEntries) and self._lists_keys_of(wanted.table):
+            return False
+        if self.view.is_incomplete and _reads_present(wanted):
             check_complete(self.view)
         if not isinstance(wanted, _Unnamed) and wanted.table not in INFORMATION_SCHEMA:
             self.names.add(table_name(wanted.table))
+        return True
+
+    def _lists_keys_of(self, table: str) -> bool:
+        """Whether the documents that the statement counts must be named, and so be read."""
+        return self._notes is not None and self._notes.log.covers(self.view.ledger, table)
+
+    def _noted(self, wanted: Wanted, page: Page) -> Page:
+        """Record a page for the log of reads."""
+        if (notes := self._notes) is None:
+            return page
+        if isinstance(wanted, WalkChanges):
+            keys = None if wanted.walk.keys is None else sorted(wanted.walk.keys)
+            for name in dict(page.documents):
+                notes.examined(self.view.ledger, name, self._statement, keys)
+        elif (
+            page.documents or (page.skipped and isinstance(wanted, Scan))
+        ) and wanted.table not in INFORMATION_SCHEMA:
+            is_scan = isinstance(wanted, Scan) and not wanted.prefix
+            keys = None if is_scan else [key for key, _ in page.documents]
+            notes.examined(self.view.ledger, self._table(wanted.table), self._statement, keys)
+        elif page.subtotals or (page.total and page.total[0]):  # The keys of its documents are not known.
+            notes.examined(self.view.ledger, self._table(wanted.table), self._statement, None)
+        return page
+
+    async def _page(self, wanted: Wanted) -> Page:
         match wanted:
-            case ByKey():
-                return await (self._of_past(wanted, wanted.past) if wanted.past else self._by_key(wanted))
-            case ByIndex():
-                return await (self._of_past(wanted, wanted.past) if wanted.past else self._by_index(wanted))
-            case Scan():
-                page = await (self._of_past(wanted, wanted.past) if wanted.past else self._scan(wanted))
-                return page if wanted.field is None else _with_field(page, wanted.field)
-            case Between():
-                return await self._between(wanted)
-            case SurveyKeys():
-                return await self._survey_keys(wanted)
-            case WatchKeys(table, keys):
-                if self.transaction is not None:
-                    for each in keys:
-                        self.transaction.remember_between(table, each.low, each.high)
-                return Page([])
-            case HasTarget(table, key):
-                return Page([], has_key=self._has_target(table, key))
-            case WithoutDropped(table, past=past):
-                view = await self._view_of(table, past) if past else self.view
+            case ByKey() | ByIndex() if wanted.past:
+                return await self._of_past(wanted, wanted.past)
+            case Scan() if wanted.past:
+                return with_field(await self._of_past(wanted, wanted.past), wanted.field)
+            case Between(table, past=Snapshot() as past):
+                page = await self._in_slice(await self._view_of(table, past), None, wanted)
+                declarations = [await self._declaration(table, past)] if page.documents else []
+                return msgspec.structs.replace(page, declarations=declarations)
+            case SurveyKeys(table, Snapshot() as past):
+                return await self._in_slice(await self._view_of(table, past), None, wanted)
+            case ByKey() | HasTarget() | WatchKeys() | WatchRanges():
+                return stored_page(self.view, self.transaction, wanted)
+            case ByIndex() | Scan() | Between() | SurveyKeys() | SurveyIndex():
+                return await self._in_slice(self.view, self.transaction, wanted)
+            case WithoutDropped(table, past=moment):
+                view = await self._view_of(table, moment) if moment else self.view
                 async with self.views.reads.slice():
-                    own = None if past else self.transaction
-                    return Page([*current_contents(self.views.store, view, own, wanted)])
-            case SurveyIndex():
-                return await self._survey(wanted)
-            case WatchRanges(table, index, ranges):
-                self._watch(table, index, ranges)
-                return Page([])
+                    return self._without_dropped(view, None if moment else self.transaction, wanted)
             case HoldIndex(table, index, past):
                 return await self._hold(await self._view_of(table, past), table, index)
             case WeighRanges():
                 view = await self._view_of(wanted.table, wanted.past) if wanted.past else self.view
                 cache_sizes = self.views.store.engine.cache_sizes
                 return Page([], prefers_scan=await prefers_scan(self.views.reads, view, wanted, cache_sizes))
-            case Total(table, index, ranges):
-                return await self._total(table, index, ranges)
-            case CountEntries():
-                return await self._count_entries(wanted)
+            case Total() | CountEntries():
+                return await self._total(addends(self.view, self.transaction, wanted))
             case TimesAscend():
                 ledger = self.views.store.ledger(self.view.ledger)
                 return Page([], times_ascend=ledger is not None and not ledger.corrections)
@@ -277,6 +289,13 @@ class StatementReads:
                 return Page([], warnings=await self._lag_warnings(wanted))
             case TakeNumbers() | SkipNumbers():
                 return Page([], numbers=await self._count(wanted))
+
+    async def _in_slice(self, view: View, transaction: Transaction | None, wanted: Stored) -> Page:
+        async with self.views.reads.slice():
+            return stored_page(view, transaction, wanted)
+
+    def _without_dropped(self, view: View, transaction: Transaction | None, wanted: WithoutDropped) -> Page:
+        return Page([*current_contents(self.views.store, view, transaction, wanted)])
 
     async def _count(self, wanted: TakeNumbers | SkipNumbers) -> Sequence[int]:
         if self.counters is None or self.transaction is None:
@@ -327,109 +346,26 @@ class StatementReads:
         return page
 
     async def _revisions(self, view: View, wanted: DocumentRead, past: Snapshot | History) -> Page:
+        if isinstance(past, Snapshot) and not past.committed and not isinstance(wanted, ByKey):
+            return await self._in_slice(view, None, wanted)
         if isinstance(wanted, ByIndex):
             async with self.views.reads.slice():
-                if isinstance(past, Snapshot) and not past.committed:
-                    documents, place = view.index_contents(wanted.table, wanted.index, *_range(wanted))
-                    return Page(documents, place=place)
-                found = view.index_range(wanted.table, wanted.index, *_range(wanted))
+                found = view.index_range(wanted.table, wanted.index, *index_range_of(wanted))
             return Page(self._committed(view, wanted.table, found.revisions, wanted), place=found.after)
         if isinstance(past, History):
             return await self._history(view, wanted, past)
-        if isinstance(wanted, Scan) and not past.committed:
-            return await self._scanned(view, wanted)
         revisions, after = await self._current(view, wanted)
         if past.committed:
             return Page(self._committed(view, wanted.table, revisions, wanted), after)
         return Page([(each.key, each.payload) for each in revisions], after)
 
-    async def _scanned(self, view: View, wanted: Scan) -> Page:
-        async with self.views.reads.slice():
-            if wanted.needle:
-                documents, after, skipped = view.containing(
-                    wanted.table, wanted.needle, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
-                )
-                return Page(documents, after, skipped=skipped)
-            documents, after = view.contents(
-                wanted.table, wanted.prefix, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
-            )
-        return Page(documents, after)
-
-    def _has_target(self, table: str, key: str) -> bool:
-        # The commit checks references again, so a concurrent update of the target is no conflict.
-        target, transaction = self.view.get(table, key), self.transaction
-        if target is not None and target.op == "put":
-            return transaction is None or not transaction.reverses(table, key, target.payload)
-        return bool(transaction and transaction.get(table, key))
-
-    async def _by_key(self, wanted: ByKey) -> Page:
-        if self.transaction is None:
-            payload = content_of(self.view, wanted.table, wanted.key)
-            return Page([] if payload is None else [(wanted.key, payload)])
-        found = self.transaction.get(wanted.table, wanted.key)
-        if found is None:
-            return Page([], is_key_taken=self.transaction.is_key_taken(wanted.table, wanted.key))
-        return Page([(found.key, found.payload)])
-
-    async def _scan(self, wanted: Scan) -> Page:
-        if self.transaction is None:
-            return await self._scanned(self.view, wanted)
-        async with self.views.reads.slice():
-            documents, after = self.transaction.contents(
-                wanted.table,
-                wanted.prefix,
-                wanted.after,
-                wanted.rows,
-                limits.QUERY_PAGE_SIZE_BYTES,
-                remembers=wanted.field is None,
-            )
-        return Page(documents, after)
-
-    def _watch(self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]) -> None:
-        if self.transaction is not None:
-            for low, high in ranges:
-                self.transaction.remember_index(table, index, low, high, None, descending=False)
-
-    async def _by_index(self, wanted: ByIndex) -> Page:
-        async with self.views.reads.slice():
-            if self.transaction is None:
-                documents, place = self.view.index_contents(wanted.table, wanted.index, *_range(wanted))
-                return Page(documents, place=place)
-            page = self.transaction.index_range(wanted.table, wanted.index, *_range(wanted))
-        if len(page.documents) == 1:
-            self.transaction.remember_found(wanted.table, page.documents[0].key)
-        return Page([(each.key, each.payload) for each in page.documents], place=page.after)
-
-    async def _total(self, table: str, index: str, ranges: Sequence[tuple[bytes, bytes]]) -> Page:
-        """Read the row count and sum that an index stores for `ranges`, which are disjoint and sorted.
-
-        Returns a page without `total` if the documents must be read instead.
-        """
-        if self.transaction is None:
-            parts: Iterator[tuple[int, int] | None] = (
-                self.view.index_total(table, index, *each) for each in ranges
-            )
-        else:
-            parts = self.transaction.index_totals(table, index, ranges)
-        return await self._added(parts)
-
-    async def _count_entries(self, wanted: CountEntries) -> Page:
-        if self.transaction is not None and self.transaction.writes_to(wanted.table):
-            return Page([])
-        counts = self.view.index_counts(wanted.table, wanted.index, [Range(*each) for each in wanted.ranges])
-        return await self._added(None if each is None else (each, 0) for each in counts)
-
-    async def _added(self, parts: Iterator[tuple[int, int] | None]) -> Page:
-        count = units = 0
+    async def _total(self, parts: Iterator[Part]) -> Page:
+        taken: list[Part] = []
         while True:
             async with self.views.reads.slice():
-                taken = [*islice(parts, TOTALS_AT_ONCE)]
-            for part in taken:
-                if part is None:
-                    return Page([])
-                count, units = count + part[0], units + part[1]
-            if len(taken) < TOTALS_AT_ONCE:
-                return Page([], total=(count, str(units)))
+                taken += (step := [*islice(parts, TOTALS_AT_ONCE)])
+            if len(step) < TOTALS_AT_ONCE or None in step:
+                return total_page(taken)
 
     async def _next_subtotals(self, wanted: GroupTotals) -> Page:
         async with self.views.reads.slice():
@@ -449,13 +385,13 @@ class StatementReads:
             self._subtotals[table, index] = Subtotals.of(self.views.store, self.view, table, index)
         if (subtotals := self._subtotals[table, index]) is None:
             return None
-        self._watch(table, index, wanted.ranges)
+        watch_ranges(transaction, table, index, wanted.ranges)
         return subtotals.addends([Range(*each) for each in wanted.ranges], wanted.fields)
 
     async def _current(self, view: View, wanted: ByKey | Scan) -> tuple[list[Revision], str | None]:
         if isinstance(wanted, ByKey):
             found = view.get(wanted.table, wanted.key)
-            return [found] if found is not None and _has_content(found) else [], None
+            return [found] if found is not None and has_content(found) else [], None
         async with self.views.reads.slice():
             page = view.scan(
                 wanted.table,
@@ -730,18 +666,18 @@ def _reads_present(wanted: Wanted) -> bool:
     return isinstance(wanted, Total | CountEntries | GroupTotals)
 
 
-class NamedReads:
+@dataclass
+class NamedReads(StatementReads):
     """Collects the keys of the documents that a query reads, by table."""
 
-    def __init__(self, tables: Iterable[Table], read_page: ReadPage) -> None:
-        self.keys: dict[str, dict[str, None]] = {table.name: {} for table in tables if not table.is_dropped}
-        self._read_page = read_page
+    keys: dict[str, dict[str, None]] = field(default_factory=dict, init=False)
 
-    async def page(self, wanted: Wanted) -> Page:
-        """Read a page, and collect its keys. Raises Problem (query-too-large) beyond QUERY_READS_MAX keys."""
-        if isinstance(wanted, CountEntries):
-            return Page([])  # The client counts the documents itself.
-        page = await self._read_page(wanted)
+    def _lists_keys_of(self, table: str) -> bool:
+        return True  # The client counts the documents itself.
+
+    def _noted(self, wanted: Wanted, page: Page) -> Page:
+        """Collect a page's keys. Raises Problem (query-too-large) beyond QUERY_READS_MAX keys."""
+        super()._noted(wanted, page)
         if isinstance(wanted, WithoutDropped) and page.documents:
             detail = (
                 f"a proof shows the stored documents, which have old values of {min(wanted.names)!r}, a "
@@ -759,29 +695,6 @@ class NamedReads:
             )
             raise Problem("query-too-large", detail, limit=limits.QUERY_READS_MAX)
         return page
-
-
-def content_of(view: View, table: str, key: str) -> bytes | None:
-    """A document, unless it is absent, deleted or erased. Raises what reading a view raises."""
-    found = view.get(table, key)
-    return found.payload if found is not None and _has_content(found) else None
-
-
-def _has_content(revision: Revision) -> bool:
-    return revision.op == "put" and revision.erased_by is None
-
-
-def _with_field(page: Page, name: str) -> Page:
-    """The page without the documents that cannot have a field of this name."""
-    member = encode(name).lower() + b":"
-    candidates = [each for each in page.documents if member in each[1].lower()]
-    return msgspec.structs.replace(page, documents=candidates)
-
-
-def _range(wanted: ByIndex) -> tuple[IndexRange, int, int]:
-    """Return (index range to read, most rows in a page, most bytes in a page)."""
-    span = IndexRange(wanted.low, wanted.high, wanted.place, wanted.descending)
-    return span, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
 
 
 def _revisions_at_once(wanted: DocumentRead) -> int:

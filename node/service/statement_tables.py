@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -13,7 +12,6 @@ from node.access.roles import Principal
 from node.ledger.pending import PendingView
 from node.ledger.planned import for_statements
 from node.ledger.transaction import Transaction
-from node.query.execution import schemas_of
 from node.query.in_node import with_linked
 from stele.query.syntax.schema import Index, Table
 from stele.query.syntax.tokens import may_read_past
@@ -22,6 +20,8 @@ from stele.rules.contexts import SOURCE_TABLE
 from stele.rules.declaration import identities_of
 from storage.index.reading import HeldIndex, IndexInfo
 from storage.view import SchemaStamp, TableInfo, View
+
+HeldIndexes = Mapping[tuple[str, str], HeldIndex]
 
 LEDGERS_CACHED = 64
 
@@ -46,9 +46,9 @@ class _Forms(NamedTuple):
 class _Schema(NamedTuple):
     stamp: SchemaStamp | None
     tables: dict[str, _Forms]
-    indexes: Mapping[tuple[str, str], HeldIndex]
-    for_plans: dict[str, list[Table]]
-    """The schemas without statistics, for use in plan cache keys, by case-folded name and label."""
+    indexes: HeldIndexes
+    names: dict[str, list[str]]
+    """The names of the tables, by case-folded name and label."""
 
     linked: dict[str, list[str]]
     """For each table written so far, the tables that share a foreign key with it."""
@@ -58,14 +58,14 @@ _SCHEMAS: dict[int, _Schema] = {}
 """Cached schemas by the `id()` of a ledger's catalogue object. Each entry keeps that object alive."""
 
 
-def hold_tables(
+def usable_tables(
     view: View, principal: Principal, transaction: Transaction | None, statement: str | None = None
-) -> list[Table]:
+) -> tuple[list[Table], HeldIndexes]:
     """Return the tables that the principal may read or write: all, or those that `statement` may use.
 
-    Pins the view's indexes, so the caller must call `view.release_indexes()` afterwards.
+    Also returns the indexes for `view.hold_again`. The caller must call `view.release_indexes()` afterwards.
     """
-    ledger, found, schema = view.ledger, [], _held_schema(view)
+    ledger, found, schema = view.ledger, [], _schema_of(view)
     names = None if statement is None else _used_by(statement, schema)
     if names is not None and not _first_declared(names, schema, principal, ledger):
         # An answer names the types of its values only if the client has some declared table.
@@ -85,7 +85,7 @@ def hold_tables(
                     form, may_read=may_read, may_write=may_write, documents=documents, is_counted=is_counted
                 )
             )
-    return found
+    return found, schema.indexes
 
 
 def _is_blank(transaction: Transaction, table: str) -> bool:
@@ -108,7 +108,7 @@ def _used_by(statement: str, schema: _Schema) -> set[str] | None:
     if (command := _command(text)) is None:
         return None
     words = {*_words(text), *_words_with_hyphens(text)}
-    names = {table.name for word in words for table in schema.for_plans.get(word, ())}
+    names = {name for word in schema.names.keys() & words for name in schema.names[word]}
     if command[1] == "select":
         return names
     for name in names.difference(schema.linked):
@@ -126,25 +126,7 @@ def _first_declared(names: Iterable[str], schema: _Schema, principal: Principal,
     return []
 
 
-def named_schemas(view: View, principal: Principal, names: frozenset[str]) -> tuple[Table, ...]:
-    """Return the schemas of the tables in `names` (case-folded) that the principal may read or write.
-
-    Calls `view.release_indexes()`, so the caller need not.
-    """
-    try:
-        tables = _held_schema(view).for_plans
-    finally:
-        view.release_indexes()
-    ledger, found = view.ledger, []
-    for table in sorted({each for name in names for each in tables.get(name, ())}, key=attrgetter("name")):
-        name = table.name
-        may_read, may_write = principal.may("read", ledger, name), principal.may("write", ledger, name)
-        if may_read or may_write:
-            found.append(replace(table, may_read=may_read, may_write=may_write))
-    return tuple(found)
-
-
-def _held_schema(view: View) -> _Schema:
+def _schema_of(view: View) -> _Schema:
     stamp = view.schema_stamp()
     schema = None if stamp is None else _SCHEMAS.get(id(stamp.catalogue))
     if (
@@ -153,14 +135,13 @@ def _held_schema(view: View) -> _Schema:
         and schema.stamp is not None
         and schema.stamp.marks == stamp.marks
     ):
-        view.hold_again(schema.indexes)
         return schema
     tables = {each.name: _forms(view, each) for each in tables_of(view, with_system=True)}
-    for_plans: dict[str, list[Table]] = {}
-    for table in schemas_of(each.plain for each in tables.values()):
-        for name in {fold(table.name), fold(table.label)}:
-            for_plans.setdefault(name, []).append(table)
-    schema = _Schema(stamp, tables, view.held_indexes, for_plans, {})
+    names: dict[str, list[str]] = {}
+    for name, each in tables.items():
+        for word in {fold(name), fold(each.plain.label)}:
+            names.setdefault(word, []).append(name)
+    schema = _Schema(stamp, tables, view.held_indexes, names, {})
     if stamp is not None:
         _SCHEMAS[id(stamp.catalogue)] = schema
         if len(_SCHEMAS) > LEDGERS_CACHED:

@@ -14,7 +14,7 @@ from msgspec.json import decode
 from msgspec.structs import replace
 
 from node import limits
-from node.access.roles import Principal, require
+from node.access.roles import Principal
 from node.ledger.committer import Submit
 from node.ledger.transaction import Key, Transaction
 from node.ledger.transaction_size import new_read_set
@@ -22,19 +22,19 @@ from node.problems import Problem, idempotency_key_refused
 from node.query.execution import codec_named
 from node.query.messages import Answer, StatementRequest, Write
 from node.service.key_actions import KeyActions
-from node.service.query_progress import Report, reporting
-from node.service.query_workers import AllTables, QueryWorkers, TakeRows
+from node.service.query_progress import Report
+from node.service.query_workers import QueryWorkers, TakeRows
 from node.service.referencing import acted_tables, check_actions
 from node.service.refreshing import Refreshing
 from node.service.schema.changes import OVERTAKEN, SchemaChanges, row_of, show_block
 from node.service.schema.claims import SchemaClaims
 from node.service.sender import Sender
 from node.service.stale_values import without_stale_values
-from node.service.statement_reads import NamedReads, StatementReads, content_of
-from node.service.statement_tables import hold_tables, named_schemas
+from node.service.statement_reads import NamedReads, StatementReads
+from node.service.statement_runs import run_statement, run_whole
 from node.service.stored_names import check_written_fields
 from node.service.stored_refusals import with_names
-from node.service.views import Views, check_complete
+from node.service.views import Views
 from node.service.writer import (
     CONFLICTS,
     Signatures,
@@ -154,44 +154,28 @@ class Statements:
         self, sender: Sender, view: View, ask: StatementRequest, *, names_reads: bool = False
     ) -> Done:
         """Run a query, and return all rows at once. Raises Problem, and what reading raises."""
-        if not names_reads and (done := await self._look_up(sender, view, ask)) is not None:
-            return done
+        if names_reads:
+            return await self._query_with_keys(NamedReads(sender, self.views, view), _in_one_page(ask))
         reads = StatementReads(sender, self.views, view)
-        with reads.tables(None if names_reads else ask.statement) as tables:
-            read_page = reads.pages_for(ask)
-            named = NamedReads(tables, read_page) if names_reads else None
-            if names_reads:  # A count or sum must read the documents, too.
-                tables = [_without_totals(each) for each in tables]
-            ask = replace(
-                _in_one_page(ask), tables=tables, ledger_id=view.ledger_id, prefers_speed=not names_reads
-            )
-            async with sender.unless_gone():
-                if named is None:
-                    found = await self.workers.whole(ask, read_page, _all_tables(reads))
-                else:
-                    found = await self.workers.whole(ask, named.page)
+        with reads.tables(ask.statement, is_pinned=False) as tables:
+            ask = replace(_in_one_page(ask), tables=tables, ledger_id=view.ledger_id, prefers_speed=True)
+            found = await run_whole(self.workers, reads, ask, suggests_tables=True)
             erased = await reads.erased(found.sources)
             await reads.check()
-        keys = None if named is None else {table: [*read] for table, read in named.keys.items()}
-        return Done(found.lines, view.seq, reads=keys, warnings=found.warnings, erased=erased, tag=found.tag)
-
-    async def _look_up(self, sender: Sender, view: View, ask: StatementRequest) -> Done | None:
-        """The result of a SELECT by key (node.query.lookup); None if it needs the general path."""
-        named = partial(named_schemas, view, sender.principal)
-        found = self.workers.in_node.look_up(ask, named, partial(content_of, view))
-        if found is None:
-            return None
-        check_complete(view)
-        table = found.observed.table
-        self.workers.statistics.add(view.ledger_id, [found.observed])
-        if (notes := sender.read_notes) is not None:
-            notes.is_postgres = ask.postgres is not None
-            if found.keys:
-                notes.examined(view.ledger, table, ask.statement, found.keys)
-        erased = view.erased(table)
-        await sender.check()
-        require(sender.principal, "read", view.ledger, table)
         return Done(found.lines, view.seq, warnings=found.warnings, erased=erased, tag=found.tag)
+
+    async def _query_with_keys(self, reads: NamedReads, ask: StatementRequest) -> Done:
+        with reads.tables() as tables:
+            reads.keys = {each.name: {} for each in tables if not each.is_dropped}
+            # A count or sum must read the documents, too.
+            ask = replace(ask, tables=[*map(_without_totals, tables)], ledger_id=reads.view.ledger_id)
+            found = await run_whole(self.workers, reads, ask)
+            erased = await reads.erased(found.sources)
+            await reads.check()
+        keys = {table: [*read] for table, read in reads.keys.items()}
+        return Done(
+            found.lines, reads.view.seq, reads=keys, warnings=found.warnings, erased=erased, tag=found.tag
+        )
 
     async def describe(self, sender: Sender, view: View, ask: StatementRequest) -> bytes:
         """The JSON of a Description of a statement in PostgreSQL's dialect. Raises Problem."""
@@ -210,8 +194,8 @@ class Statements:
                 tables = [replace(each, indexes=(), documents=0, is_counted=False) for each in tables]
             ledger_id = b"" if ask.scans else reads.view.ledger_id
             ask = replace(ask, tables=tables, ledger_id=ledger_id, is_cosigned=True, prefers_speed=True)
-            async with reads.sender.unless_gone():
-                found = await self.workers.answer(ask, reads.pages_for(ask), take)
+            found = await run_statement(self.workers, reads, ask, take)
+            await take(found.lines)
             erased = await reads.erased(found.sources)
             await reads.check()
         return Done(b"", reads.view.seq, warnings=found.warnings, erased=erased), found.sources
@@ -229,11 +213,6 @@ class Statements:
 
         In PostgreSQL's dialect, the last batch is returned instead, so that a short result needs no stream.
         """
-        if transaction is None and (done := await self._look_up(sender, view, ask)) is not None:
-            if ask.postgres is not None:
-                return done
-            await take(done.lines)
-            return done._replace(lines=b"")
         reads = StatementReads(sender, self.views, view, transaction)
         ask = ask if transaction is None else self._in_transaction(transaction, ask)
 
@@ -246,13 +225,13 @@ class Statements:
             if report is not None:
                 await report(count)
 
-        with reads.tables(ask.statement) as tables:
+        with reads.tables(ask.statement, is_pinned=False) as tables:
             ask = replace(ask, tables=tables, ledger_id=view.ledger_id, prefers_speed=transaction is None)
-            pages = reads.pages_for(ask)
-            reported = nullcontext(pages) if report is None else reporting(pages, report_permitted)
-            async with reported as read_page, sender.unless_gone():
-                run = self.workers.answer if ask.postgres is None else self.workers.run
-                found = await run(ask, read_page, take_permitted, _all_tables(reads))
+            found = await run_statement(
+                self.workers, reads, ask, take_permitted, report and report_permitted, suggests_tables=True
+            )
+            if ask.postgres is None:
+                await take_permitted(found.lines)
             erased, last = await reads.erased(found.sources), b""
             if ask.postgres is not None:
                 await reads.check()
@@ -317,7 +296,8 @@ class Statements:
         reads: StatementReads,
         tables: list[Table],
         ask: StatementRequest,
-        all_tables: AllTables | None = None,
+        *,
+        suggests_tables: bool = False,
     ) -> Answer:
         """Compute a statement's rows and writes, without applying the writes.
 
@@ -330,8 +310,7 @@ class Statements:
             writes_size_bytes_max=limits.TRANSACTION_SIZE_BYTES_MAX,
             ledger_id=reads.view.ledger_id,
         )
-        async with reads.sender.unless_gone():
-            found = await self.workers.whole(ask, reads.pages_for(ask), all_tables)
+        found = await run_whole(self.workers, reads, ask, suggests_tables=suggests_tables)
         if (notes := reads.sender.read_notes) is not None:
             await notes.flush()  # Before the changes, which a refusal could not undo.
         if reads.transaction is not None:
@@ -394,7 +373,7 @@ class Statements:
         with reads.tables(ask.statement) as tables:
             if former is not None:
                 return await self.evaluate(reads, _converting(tables, former), _in_one_page(ask))
-            return await self.evaluate(reads, tables, _in_one_page(ask), _all_tables(reads))
+            return await self.evaluate(reads, tables, _in_one_page(ask), suggests_tables=True)
 
     async def _apply(
         self, sender: Sender, transaction: Transaction, ask: StatementRequest, found: Answer
@@ -652,10 +631,6 @@ def _record(transaction: Transaction, ask: StatementRequest, found: Answer) -> N
     members |= {} if ask.postgres is None else ask.postgres.members()
     sent = {"statement": ask.statement, **members} if members else ask.statement
     transaction.add_statement(found.statement, canonicalize([sent, *ask.parameters]))
-
-
-def _all_tables(reads: StatementReads) -> AllTables:
-    return partial(hold_tables, reads.view, reads.sender.principal, reads.transaction)
 
 
 def _converting(tables: Iterable[Table], former: TableEntry) -> list[Table]:

@@ -205,13 +205,13 @@ def test_a_follower_waits_as_long_as_a_statement_may_take(
     _, follower = leader_and_follower(cluster)
     session = follower.ask("POST", "/v1/ledgers/books/sessions").json["session"]
     transaction = Driver(follower.url, "books").begin()
-    run, statement = QueryWorkers.answer, "SELECT VALUE 1 FROM cars LIMIT 1"
+    run, statement = QueryWorkers.run, "SELECT COUNT(*) FROM cars"
 
     async def slowly(*arguments: Any) -> Any:
         await asyncio.sleep(1.0)  # Longer than a follower waits for other requests.
         return await run(*arguments)
 
-    monkeypatch.setattr(QueryWorkers, "answer", slowly)
+    monkeypatch.setattr(QueryWorkers, "run", slowly)
     monkeypatch.setattr(limits, "FORWARD_ANSWER_TIMEOUT_S", 0.5)
     answer = follower.ask("POST", f"/v1/ledgers/books/sessions/{session}/query", {"statement": statement})
     assert answer.status == 200

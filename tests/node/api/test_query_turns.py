@@ -28,7 +28,7 @@ async def test_each_waiting_query_gets_the_turn_of_a_long_one(arrivals, monkeypa
 
     async def arrive(number, at):
         await asyncio.sleep(at * query_workers.QUERY_LONG_S)
-        await workers.answer(StatementRequest("SELECT ?", [number], []), None, None)
+        await workers.run(StatementRequest("SELECT ?", [number], []), None, None)
 
     workers = query_workers.QueryWorkers()
     monkeypatch.setattr(workers, "_exchange_messages", compute)

@@ -1,24 +1,32 @@
 """Cheap statements in the node's process: which qualify, their bounds, and that a worker answers the same."""
 
 import asyncio
+from contextlib import nullcontext
 from decimal import Decimal
-from unittest.mock import patch
+from itertools import count
+from types import SimpleNamespace
+from unittest.mock import Mock, patch
 
 import pytest
 from msgspec.json import encode
 from msgspec.structs import replace
 
+from node.ledger.reads import Reads
 from node.problems import Problem
 from node.query import in_node, node_plans
 from node.query.cost_limits import cheap_names
 from node.query.execution import prepare
-from node.query.messages import StatementRequest
-from node.query.pages import ByKey, SurveyIndex, WatchRanges
+from node.query.messages import Postgres, StatementRequest
+from node.query.pages import ByKey, SurveyIndex, TakeNumbers, WatchRanges
 from node.query.reading import Page
 from node.service.query_workers import QueryWorkers
+from node.service.statement_runs import run_whole
 from stele.qldb.ion import read_text, write_binary
+from stele.query.errors import EvaluationFailed
 from stele.query.syntax.schema import Index, Table
 from stele.query.values.indexed import Contents
+from stele.rules.declaration import Declaration, Field
+from stele.rules.field_notes import Identity
 from stele.rules.table import TableEntry
 
 BY_KEY = "SELECT * FROM t BY id WHERE id = ?"
@@ -41,6 +49,19 @@ DOCUMENTS = {
 }
 
 
+class Pages:
+    """Stands for StatementReads. `read` returns the page for a request."""
+
+    def __init__(self, read):
+        self.read, self.pin, self.log_for = read, Mock(), Mock()
+        self.sender = SimpleNamespace(unless_gone=nullcontext)
+        self.views = SimpleNamespace(reads=Reads(None, None, None))
+
+    async def page(self, wanted):
+        page = self.read(wanted)
+        return await page if isinstance(page, asyncio.Future) else page
+
+
 class Node:
     """Workers over DOCUMENTS, of which every table has all, and every index only "a"."""
 
@@ -54,23 +75,22 @@ class Node:
 
         self.workers._in_worker = counted
 
+    def whole(self, ask, read):
+        return run_whole(self.workers, Pages(read), ask)
+
     async def run(self, ask, ledger_id=b"l"):
         """All that a caller can see of a statement."""
         read = []
 
-        async def page(wanted):
+        def page(wanted):
             read.append(wanted)
-            if hasattr(wanted, "index"):
-                await asyncio.sleep(0)  # As for a turn.
             if isinstance(wanted, SurveyIndex | WatchRanges):
                 return Page([], contents=(Contents(),))
             key = wanted.key if isinstance(wanted, ByKey) else "a"
             return Page([(key, encode(DOCUMENTS[key]))] if key in DOCUMENTS else [])
 
         try:
-            found = replace(
-                await self.workers.whole(replace(ask, ledger_id=ledger_id), page), cheap_names=None
-            )
+            found = replace(await self.whole(replace(ask, ledger_id=ledger_id), page), cheap_names=None)
         except Problem as problem:
             found = problem.encoded()
         return found, read, self.workers.statistics.of(ledger_id)
@@ -114,6 +134,9 @@ async def test_the_node_answers_as_a_worker_does(node):
         asked(BY_KEY, "a", rows_max=None),
         asked("SELECT n FROM T WHERE n = ? AND name <> 'y'", 5),
         asked("SELECT n FROM watched WHERE n = ?", 5),
+        asked("SELECT * FROM t WHERE n = 5 ORDER BY name"),
+        asked("SELECT * FROM t WHERE n > ? ORDER BY n DESC LIMIT 5", 1),
+        asked("SELECT * FROM t WHERE name = 'x' LIMIT 5"),
         asked("SELECT ? AS v FROM t BY id WHERE id = 'a'", "1.50", types={"0": "decimal"}),
         asked(ADD, 2, "a"),
         asked(declared, "1.25", "text", types={"0": "decimal"}),
@@ -153,13 +176,13 @@ async def test_an_ordinary_page_runs_in_the_node_and_a_long_one_is_begun_there_o
     async def begun(rows):
         """How often the statement begins in the node, and in a worker."""
 
-        async def page(wanted):
+        def page(wanted):
             document = encode({"n": 5} | dict.fromkeys("abcdefghij", "some text"))
             return Page([(f"k{number}", document) for number in range(rows)])
 
         before = node.in_worker
         with patch.object(in_node, "execute", side_effect=in_node.execute) as execute:
-            assert (await node.workers.whole(ask, page)).lines.count(b"\n") == rows
+            assert (await node.whole(ask, page)).lines.count(b"\n") == rows
         return execute.call_count, node.in_worker - before
 
     found = [await begun(rows) for rows in (16, 16, 50, 50, 50, 16, 16)]
@@ -180,32 +203,44 @@ async def test_a_kept_plan_is_not_used_for_other_permissions_or_indexes(node):
         assert (isinstance(found, bytes), node.in_worker) == (is_refused, before + 1)
 
 
-async def test_a_read_in_the_node_can_fail_wait_and_be_cancelled(node):
-    ask, waiting = asked(BY_KEY, "a"), asyncio.Queue()
-    await node.run(ask)
+@pytest.mark.parametrize("error", [Problem("overloaded", "no turn"), EvaluationFailed("no turn")])
+async def test_the_error_of_a_read_is_not_taken_for_that_of_the_statement(node, error):
+    await node.run(ask := asked(BY_KEY, "a"))
+    with pytest.raises(type(error)) as raised:
+        await node.whole(ask, Mock(side_effect=error))
+    assert (raised.value, node.in_worker) == (error, 1)
 
-    async def fail(_):
-        raise Problem("overloaded", "no turn")
 
-    async def wait(_):
-        waiting.put_nowait(page := asyncio.get_running_loop().create_future())
-        try:
-            return await page
-        except ConnectionError:
+async def test_a_run_waits_for_a_counter_once_and_can_be_cancelled(node):
+    column = Field("INT", name="id").with_note("identity", Identity("serial", 1, 1, 1, 999).note)
+    table = Table.new("s", Declaration((column,)))
+    ask = asked("INSERT INTO s DEFAULT VALUES RETURNING id", postgres=Postgres(), tables=[table])
+    await node.whole(ask, lambda wanted: Page([], numbers=[1]))
+    waiting = asyncio.Queue()
+
+    def wait(wanted):
+        if not isinstance(wanted, TakeNumbers):
             return Page([])
+        waiting.put_nowait(page := asyncio.get_running_loop().create_future())
+        return page
 
-    with pytest.raises(Problem, match="no turn"):
-        await node.workers.whole(ask, fail)
-    tasks = [asyncio.create_task(node.workers.whole(ask, wait)) for _ in range(3)]
-    (await waiting.get()).set_result(Page([("a", b"{}")]))
+    tasks = [asyncio.create_task(node.whole(ask, wait)) for _ in range(3)]
+    (await waiting.get()).set_result(Page([], numbers=[77]))
     (await waiting.get()).set_exception(ConnectionError())
     last = await waiting.get()
     tasks[2].cancel()
-    found, empty, cancelled = await asyncio.gather(*tasks, return_exceptions=True)
-    assert (found.lines, empty.lines) == (b'{"id":"a"}\n', b"")
-    assert isinstance(cancelled, asyncio.CancelledError)
+    found, failed, cancelled = await asyncio.gather(*tasks, return_exceptions=True)
+    assert b'["77"]' in found.lines
+    assert (type(failed), type(cancelled)) == (ConnectionError, asyncio.CancelledError)
     assert last.cancelled()
-    assert node.in_worker == 1
+    assert (node.in_worker, waiting.qsize()) == (1, 0)
+
+
+async def test_a_run_reads_no_further_page_after_a_slow_one(node, monkeypatch):
+    ask = asked("SELECT * FROM watched WHERE n = ?", 5)
+    await compare(node, ask, ask, is_in_node=True)
+    monkeypatch.setattr(in_node, "thread_time", count().__next__)
+    await compare(node, ask, ask, is_in_node=False)
 
 
 @pytest.mark.parametrize(
@@ -213,7 +248,8 @@ async def test_a_read_in_the_node_can_fail_wait_and_be_cancelled(node):
     [
         "SELECT * FROM t",
         "SELECT * FROM t WHERE n > 1",
-        "SELECT * FROM t WHERE n = 1 ORDER BY name LIMIT 5",
+        "SELECT * FROM t WHERE n > 1 ORDER BY n",
+        "SELECT * FROM t WHERE n = 1 ORDER BY UPPER(name) LIMIT 5",
         "SELECT * FROM t WHERE name = 'x'",
         "SELECT * FROM t WHERE n = 1 AND name LIKE '%x%'",
         "SELECT name || name FROM t WHERE n = 1",

@@ -1,4 +1,4 @@
-"""A SELECT by key has a worker's response, log of reads and statistics, whatever has changed."""
+"""A query in the node has a worker's response, log of reads and statistics, whatever has changed."""
 
 import asyncio
 import json
@@ -41,12 +41,12 @@ class Books:
         members |= {"dialect": "postgres"} if "$1" in statement else {}
         body = {"statement": statement, "parameters": parameters, **members}
         request = body, token or self.node.admin, query, accept
-        with patch.multiple(InNode, look_up=lambda *_: None, attempt=lambda *_: None):
+        with patch.object(InNode, "attempt", return_value=None):
             expected = self.seen(*request)
         assert self.seen(*request) == expected
-        with patch.object(QueryWorkers, "run", autospec=True, side_effect=QueryWorkers.run) as general:
+        with patch.object(QueryWorkers, "run", autospec=True, side_effect=QueryWorkers.run) as worker:
             assert self.seen(*request) == expected
-        assert general.called != is_direct, (body, expected)
+        assert worker.called != is_direct, (body, expected)
         return expected[0]
 
 
@@ -93,19 +93,20 @@ def test_forms_and_warnings(books):
     books.same("SELECT ? AS v FROM t BY k WHERE k = 'a'", "2020-01-02", types={"0": "date"})
 
 
-def test_errors_scans_and_large_values_take_the_general_path(books):
+def test_errors_and_large_values(books):
     documents = {"long": {"n": "x" * 17_000}, "huge": {"n": "1e3000"}, "clash": {"k": "other"}}
     for asked in ((BY_KEY, "a"), (PRIMARY, 1), (POSTGRES, "1")):
         books.same(*asked)
     for key, document in documents.items():
         books.ledger.put("t", key, document)
-        books.same(BY_KEY, key, is_direct=False)
-    for asked in ((BY_KEY, 5), (BY_KEY,), (BY_KEY, "x" * 3000), (PRIMARY, "1"), (POSTGRES, "x")):
-        books.same(*asked, is_direct=False)
-    books.same(BY_KEY, "a", query="?reads=true", is_direct=False)
+        books.same(BY_KEY, key, is_direct=key == "clash")
+    books.same(BY_KEY, "x" * 3000, is_direct=False)
+    for asked in ((BY_KEY, 5), (BY_KEY,), (PRIMARY, "1"), (POSTGRES, "x")):
+        books.same(*asked)
+    books.same(BY_KEY, "a", query="?reads=true")
     missing = "SELECT t.nothing FROM t BY k WHERE k = 'a'"
     assert books.same(missing) == 200
-    assert books.same(missing, strict=True, is_direct=False) != 200
+    assert books.same(missing, strict=True) != 200
 
 
 def test_changes_of_the_table_and_its_past(books):
@@ -170,7 +171,7 @@ def test_a_description_runs_nothing(books):
     assert node.send(*request).body == expected
 
 
-def test_a_writer_gets_the_refusal_of_the_general_path(books):
+def test_a_writer_gets_the_refusal_of_a_worker(books):
     books.same(BY_KEY, "a")
     books.node.token("bob", "reader", ledger=books.name, table="d")
     token = books.node.token("bob", "writer", ledger=books.name, table="t")
@@ -184,11 +185,10 @@ def test_the_sender_is_checked_again_after_the_read(books):
     check.assert_awaited()
 
 
-def test_a_read_as_of_a_time_takes_the_general_path(books):
-    """Only that path warns that a mirrored table may lack commits of its source."""
+def test_a_read_as_of_a_time(books):
     books.same(BY_KEY, "a")
     (time,) = books.ledger.query("SELECT VALUE h.metadata.txTime FROM history(t) AS h")
-    assert books.same(BY_KEY, "a", query=f"?as_of={time}", is_direct=False) == 200
+    assert books.same(BY_KEY, "a", query=f"?as_of={time}") == 200
 
 
 @pytest.mark.parametrize("accept", ["*/*", "application/x-ndjson"])

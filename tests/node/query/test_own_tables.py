@@ -4,8 +4,8 @@ from unittest.mock import patch
 
 import pytest
 
+from node.query.in_node import InNode
 from node.service import statement_tables
-from node.service.query_workers import QueryWorkers
 from stele.client import BlockingClient
 from tests.node.guarded import Guarded
 
@@ -42,7 +42,7 @@ def compared(node, body, **options):
     """The names of the statement's tables, and the response, which must be the one with all tables."""
     with patch.object(statement_tables, "_used_by", return_value=None):
         expected = send(node, body, **options)
-    with patch.object(QueryWorkers, "run", autospec=True, side_effect=QueryWorkers.run) as run:
+    with patch.object(InNode, "attempt", autospec=True, side_effect=InNode.attempt) as run:
         assert send(node, body, **options) == expected
     return [each.name for each in run.call_args.args[1].tables], expected[1]
 
