@@ -84,6 +84,8 @@ def _widened(field: Field | None, other: Field | None) -> Field | None:
         return None
     if field.notes.type != other.notes.type:
         return None
+    if (field.subtype == "timestamp") != (other.subtype == "timestamp"):
+        return None  # No declaration records the zone by which local times became instants, or the reverse.
     if field.subtype and field.subtype == other.subtype:
         length = field.length and other.length and max(field.length, other.length)
         digits = field.digits if field.digits == other.digits else None

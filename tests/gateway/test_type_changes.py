@@ -147,6 +147,16 @@ def test_the_past_keeps_its_types(sql, ledger):
     assert outcome(sql, revisions) == [("[1]",), ([1],)]
 
 
+@pytest.mark.parametrize(("old", "new"), [("timestamp", "timestamptz"), ("timestamptz", "timestamp")])
+def test_a_history_does_not_guess_the_zone_of_older_times(sql, old, new):
+    sql("SET TIME ZONE 'Europe/Berlin'")
+    sql(f"CREATE TABLE t (id int PRIMARY KEY, c {old}, d {old})")
+    sql("INSERT INTO t VALUES (1, '2026-07-01 12:00', '2026-07-01 12:00')")
+    sql(f"ALTER TABLE t ALTER c TYPE {new}, ALTER d TYPE {old}(3)")
+    assert outcome(sql, "SELECT h.data.c FROM history(t) h") == "42703"
+    assert outcome(sql, "SELECT DISTINCT h.data.d FROM history(t) h") == outcome(sql, "SELECT d FROM t")
+
+
 def test_an_erased_row_stays_erased_and_a_held_one_keeps_its_revisions(sql, ledger):
     sql("CREATE TABLE t (id int PRIMARY KEY, c text)")
     sql("INSERT INTO t VALUES (1, '1'), (2, 'no number')")
