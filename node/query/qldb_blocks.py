@@ -23,7 +23,7 @@ from stele.qldb import tree
 from stele.qldb.commit_digest import statement_digest
 from stele.qldb.declared import typed
 from stele.qldb.document import from_json
-from stele.qldb.ion import IonValue, read_binary, read_text, write_text
+from stele.qldb.ion import IonValue, checked_depth, read_binary, read_text, write_text
 from stele.qldb.ion_hash import ion_hash
 from stele.qldb.original import REDACTED, with_documents
 from stele.rules.declaration import Declaration
@@ -41,7 +41,7 @@ def moment(at_us: int) -> IonValue:
 
 def parameter(given: bytes | str) -> IonValue:
     """Decode a parameter of a statement: binary Ion or Ion text. Raises InvalidIon."""
-    return read_text(given) if isinstance(given, str) else read_binary(given)
+    return read_text(checked_depth(given)) if isinstance(given, str) else read_binary(given)
 
 
 class Address(NamedTuple):

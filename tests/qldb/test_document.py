@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from decimal import Decimal
+from unittest.mock import patch
 
 import pytest
+from amazon.ion import simpleion
 from amazon.ion.simple_types import IonPyDict
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.query.qldb_blocks import parameter
 from stele.format.canonical import parse_object
 from stele.qldb.document import from_json, to_json
 from stele.qldb.errors import InvalidIon
@@ -101,3 +104,24 @@ def test_what_is_no_document_is_refused() -> None:
 @pytest.mark.parametrize("text", ["1." + "0" * 5000, "[1." + "0" * 5000 + "]", "1d" + "9" * 30])
 def test_numbers_that_ion_refuses_are_ignored_as_types(text: str) -> None:
     assert write_text(from_json(f'{{"a":1,"$ion":{{"a":"{text}"}}}}'.encode())) == "{a:1}"
+
+
+def test_text_has_the_depth_of_binary_ion():
+    def nested(levels: int) -> str:
+        return "{a:" * levels + '"[[[["' + "}" * levels
+
+    deepest = parameter(nested(128))
+    assert write_text(read_binary(write_binary(from_json(to_json(deepest))))) == write_text(deepest)
+    with pytest.raises(InvalidIon, match="128 values"):
+        to_json(read_text(nested(129)))
+    with pytest.raises(InvalidIon, match="128 values"):
+        parameter(nested(129))
+
+
+@pytest.mark.parametrize("prefix", ["-1", "0x", "0b"])
+def test_a_huge_integer_is_refused_before_it_is_parsed(prefix: str):
+    digits = prefix + "1" * 30_000
+    assert read_text(f'"{digits}"') == digits
+    with patch.object(simpleion, "loads") as loads, pytest.raises(InvalidIon, match="digits"):
+        read_text(f"[{digits}]")
+    loads.assert_not_called()

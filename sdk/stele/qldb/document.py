@@ -31,7 +31,7 @@ from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
 from stele.format.limits import INTEGER_MAX, JSON_DEPTH_MAX
 from stele.qldb.errors import InvalidIon
-from stele.qldb.ion import IonValue, read_text, write_text
+from stele.qldb.ion import IonValue, checked_depth, read_text, write_text
 from stele.qldb.ion_binary import SYMBOL_TABLE, is_symbol_table, type_of
 from stele.qldb.limits import NUMBER_DIGITS_MAX
 
@@ -99,7 +99,7 @@ def split(value: IonValue, depth: int = 1) -> tuple[Any, More]:
     if kind is int:
         return (value, None) if -INTEGER_MAX <= value <= INTEGER_MAX else (str(value), "int")
     if depth > _DEPTH_MAX and isinstance(value, list | dict | IonPyDict):
-        return None, _whole_text(value)
+        return None, checked_depth(_whole_text(value), depth - 1)
     if kind is dict or (kind is IonPyDict and not value.ion_annotations):
         return _split_struct(value, depth)
     if kind is list:

@@ -13,6 +13,7 @@ import re
 from collections.abc import Callable
 from datetime import UTC, datetime
 from decimal import Decimal, InvalidOperation
+from itertools import accumulate
 from typing import Any, cast
 
 from amazon.ion import simpleion
@@ -25,7 +26,13 @@ from stele.qldb import ion_binary
 from stele.qldb.errors import InvalidIon
 from stele.qldb.ion_binary import check_decimal, is_symbol_table, is_version_marker
 from stele.qldb.ion_guard import TOO_LONG, TOO_MANY_ANNOTATIONS, TOO_PRECISE, VERSION_MARKER, check_binary
-from stele.qldb.limits import ANNOTATIONS_MAX, EXPONENT_MAX, FRACTION_DIGITS_MAX, NUMBER_DIGITS_MAX
+from stele.qldb.limits import (
+    ANNOTATIONS_MAX,
+    EXPONENT_MAX,
+    FRACTION_DIGITS_MAX,
+    ION_DEPTH_MAX,
+    NUMBER_DIGITS_MAX,
+)
 
 IonValue = ion_binary.IonValue
 """An Ion value as `amazon.ion` represents it, such as an int, Decimal or IonPyDict."""
@@ -37,6 +44,9 @@ _has_too_many_annotations = re.compile(rb"(?:a\s*+::\s*+){%d}" % (ANNOTATIONS_MA
 # The C reader's error for a value that Python does not accept, such as an integer with too many digits.
 _REFUSED_BY_PYTHON = "IERR_INTERNAL_ERROR"
 _has_long_integer = re.compile(rb"0[xX][0-9a-fA-F_]{3500}|0[bB][01_]{14000}|[0-9_]{4301}").search
+
+# The C reader takes quadratic time for an integer, so one that is too long in every base does not reach it.
+_HUGE_INTEGER = re.compile(rb"(?<![\w.])(?:0[xX][0-9a-fA-F_]{20000}|(?:0[bB])?[0-9_]{20000})")
 
 # The C reader of text, and the C writers, remove zeros at the end of decimals with more digits than this, and
 # change decimals whose exponent is outside -6176 to 6111.
@@ -106,8 +116,22 @@ def read_text(text: str) -> IonValue:
 def read_text_stream(text: str) -> list[IonValue]:
     """All values in Ion text. Raises InvalidIon."""
     data = text.encode()
+    if _HUGE_INTEGER.search(data) and any(_HUGE_INTEGER.match(each[0]) for each in _TOKEN.finditer(data)):
+        raise InvalidIon(TOO_LONG)
     values = _load_text(data)
     return [_mapped(each, _with_own_nan) for each in values] if _has_nan(data) else values
+
+
+def checked_depth(text: str, levels_around: int = 0) -> str:
+    """Return Ion text that is not nested more deeply than binary Ion may be. Raises InvalidIon."""
+    if levels_around + sum(map(text.count, "{[(")) > ION_DEPTH_MAX:
+        brackets = re.findall(rb"[][{}()]", _TOKEN.sub(b"", text.encode()))
+        if (
+            max(accumulate((1 if each in b"{[(" else -1 for each in brackets), initial=levels_around))
+            > ION_DEPTH_MAX
+        ):
+            raise InvalidIon(f"more than {ION_DEPTH_MAX} values inside each other")
+    return text
 
 
 def read_plain_stream(data: bytes) -> list[IonValue]:
