@@ -64,7 +64,10 @@ class Sheet:
         self._long: dict[int, Place] = {}
         """For each column, its first number with more digits than a spreadsheet keeps."""
         self._left = min(
-            (next((n for n, each in enumerate(row) if each != ""), len(row)) for row in values[above:]),
+            (
+                next((n for n, each in enumerate(row) if each != ""), len(row))
+                for row in filter(_has_cells, values[above:])
+            ),
             default=0,
         )
         self._kinds: defaultdict[int, defaultdict[type, list[int]]] = defaultdict(lambda: defaultdict(list))
@@ -156,7 +159,7 @@ class Sheet:
         nulls = self._options.null and Nulls(self._options.null)
         for number, row in rows:
             line = number + 1
-            for place, value in enumerate(row):
+            for place, value in enumerate(row) if _has_cells(row) else ():
                 if value == "" or (nulls and nulls.among({self._text(value, (number, place))})):
                     continue
                 kind = str if padded and (number, place) in padded else type(value)
@@ -187,6 +190,9 @@ class Sheet:
         """The rows from the header on, and from the first column that has cells."""
         left, told = self._left, self._options.decimal
         for number, row in enumerate(self._values[self._above :], self._above):
+            if not _has_cells(row):
+                yield number + 1, []
+                continue
             cells = [self._text(value, (number, n)) for n, value in enumerate(row[left:], left)]
             # All amounts of a column must have the same decimal mark.
             for place, marks in self._typed_in.items():
@@ -240,8 +246,13 @@ class Sheet:
         return Decimal(f"{value:.{DIGITS_SHOWN}g}" if is_formula else repr(value))
 
 
+def _has_cells(row: list[Any]) -> bool:
+    """A fast test for the empty rows above a stray cell, which may be a million."""
+    return row.count("") < len(row)
+
+
 def _is_filled(row: list[Any]) -> bool:
-    return any(str(each).strip() for each in row)
+    return _has_cells(row) and any(str(each).strip() for each in row)
 
 
 def _names_currencies(column: Sequence[Any]) -> bool:
