@@ -5,6 +5,7 @@ import random
 
 import pytest
 
+from stele.query.postgres import jsonb
 from stele.query.postgres.sqlstates import NOT_SUPPORTED
 from tests.postgres_server import postgres_server  # noqa: F401
 from tests.query.test_postgres_functions import CASES_PER_ENTRY, differences, selected
@@ -40,6 +41,7 @@ def of_jsonb(choose):
     yield f"(SELECT v {rows} GROUP BY v ORDER BY v, v::text OFFSET 1 LIMIT 1) = {values[0]}"
     yield f"(SELECT array_agg(v < {values[0]}) {rows})"
     yield f"greatest({values[0]}, {values[1]})"
+    yield f"(SELECT array_agg(({values[0]} || {values[1]} || '[1]') @> ('[]' || v)) {rows})"
     steps = choose.choices((*NAMES, "0", "1", "-1", "-3", "7", "NULL"), k=choose.randrange(4))
     path = "'{" + ",".join(steps) + "}'::text[]"
     yield from (f"{values[0]} {name} {path}" for name in ("#-", "-", "?|", "?&"))
@@ -57,3 +59,9 @@ def test_answers_are_those_of_postgresql(postgres_server, cases_of):  # noqa: F8
     compared = {sql: each for sql, each in answers.items() if each != ["error", NOT_SUPPORTED]}
     assert not (found := differences(postgres_server, compared, is_lenient=False)), "\n".join(found)
     assert len(compared) > len(answers) * 0.9
+
+
+def test_long_arrays_are_matched_within_the_limit_of_work():
+    numbers = [*range(5_000)]
+    assert jsonb.contains(numbers, numbers[::-1])
+    assert not jsonb.contains(numbers, [*numbers, "1"])

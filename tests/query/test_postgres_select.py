@@ -1,12 +1,14 @@
 """Queries in PostgreSQL's dialect: their answers, the types of their parameters, and their plans."""
 
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
 
 from stele.query.errors import QueryError
 from stele.query.postgres.statement import plan
+from stele.query.postgres.token_reader import TokenReader
 from stele.query.postgres.tokens import may_change, without_literals
 from stele.query.postgres.types import OIDS
 from stele.query.syntax.declarations import parse_declaration
@@ -154,6 +156,18 @@ def test_a_statement_that_would_grow_without_bound_is_refused(text):
     with pytest.raises(QueryError) as raised:
         planned(text)
     assert raised.value.sqlstate == "54001"
+
+
+def test_a_refusal_comes_before_the_work():
+    with patch.object(TokenReader, "peek", autospec=True, side_effect=TokenReader.peek) as peek:
+        for text, sqlstate in (
+            ("SELECT " + "(" * 3_000 + "1" + ")" * 3_000, "54001"),
+            ("INSERT INTO t (id) VALUES " + ", ".join(["(1)"] * 10_001), "54000"),  # noqa: S608
+        ):
+            with pytest.raises(QueryError) as raised:
+                planned(text)
+            assert raised.value.sqlstate == sqlstate
+    assert peek.call_count < 20_000
 
 
 def test_texts_and_comments_hide_nothing_and_show_nothing():

@@ -9,7 +9,7 @@ from functools import cached_property
 from stele.query.errors import QueryInvalid
 from stele.query.postgres import syntax
 from stele.query.postgres.syntax import Call, Cast, Constant, Logic, Node, Number, Operator, TypeName
-from stele.query.postgres.token_reader import TokenReader
+from stele.query.postgres.token_reader import DEPTH_MAX, TokenReader
 from stele.query.postgres.tokens import RESERVED
 from stele.query.values.names import words
 
@@ -75,7 +75,7 @@ class ExpressionParser(TokenReader):
         """Whether a query follows, rather than an expression or a join that begins with a subquery."""
         while self.next_is("(", ahead=ahead):
             behind = self.tokens[self._closing.get(self.place + ahead, -2) + 1]
-            if behind.word not in _BEHIND_QUERY and behind.kind != "end":
+            if ahead > DEPTH_MAX or (behind.word not in _BEHIND_QUERY and behind.kind != "end"):
                 return False
             ahead += 1
         is_values = self.next_is("VALUES", ahead=ahead) and self.next_is("(", ahead=ahead + 1)

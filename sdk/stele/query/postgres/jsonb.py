@@ -196,7 +196,15 @@ def contains(value: Value, part: Value) -> bool:
         if type(wanted) is dict:
             return all(name in whole and is_inside(whole[name], each) for name, each in wanted.items())
         if type(wanted) is list:
-            return all(any(is_inside(other, each) for other in whole) for each in wanted)
+            check_work(steps := steps + len(whole) + len(wanted))
+            nested = [each for each in whole if type(each) in (dict, list)]
+            scalars = {order_key(each) for each in whole if type(each) not in (dict, list)}
+            return all(
+                any(is_inside(other, each) for other in nested)
+                if type(each) in (dict, list)
+                else order_key(each) in scalars
+                for each in wanted
+            )
         return order_key(whole) == order_key(wanted)
 
     return is_inside(value, [inner(part)] if type(value) is list and type(part) not in (dict, list) else part)
