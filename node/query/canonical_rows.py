@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import lru_cache, reduce
+from functools import reduce
 from sys import intern
 from typing import Any
 
 from msgspec.json import decode
 
+from stele.common.sized_cache import sized_cache
 from stele.format.canonical import canonicalize
 from stele.format.errors import CanonicalError
 from stele.format.limits import INTEGER_MAX, JSON_DEPTH_MAX
@@ -28,11 +29,10 @@ a 1-tuple with the shape that all elements share, or else a list with each eleme
 """
 
 _TEXT = "text"
-_STATEMENTS_KEPT = 64
 
 PIECE_SIZE_BYTES = 256 << 10
 
-_changing_function = lru_cache(_STATEMENTS_KEPT)(changing_function)
+_changing_function = sized_cache(changing_function)
 
 
 class _Conflict(Exception):

@@ -37,6 +37,7 @@ from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.other_databases import instead_of_renaming
 from stele.query.syntax.schema import SchemaChange, Table
+from stele.query.syntax.templates import TEMPLATE_LITERALS
 from stele.query.syntax.tokens import may_read_past, without_literals
 from stele.query.values.answers import may_have_long_number, portable, types_of
 from stele.query.values.model import MISSING, Value
@@ -166,17 +167,18 @@ def prepare(
     strict: bool,
     postgres: Postgres | None = None,
     former: Former = (),
+    is_template: bool = False,
 ) -> Prepared:
-    """Plan a statement. Raises REFUSED."""
+    """Plan a statement, or a template (node.query.reuse). Raises REFUSED."""
     if postgres is not None:
-        return Prepared(*prepare_postgres(statement, tables, postgres, dict(former)))
+        return Prepared(*prepare_postgres(statement, tables, postgres, dict(former), is_template))
     try:
         planned = plan(
             statement,
             [each.name for each in tables if each.may_read and not each.is_dropped],
             [each.name for each in tables if each.may_write and not each.is_dropped],
             {each.name: each.indexes_of_stored for each in tables},
-            codec_named(codec_name).literals,
+            TEMPLATE_LITERALS if is_template else codec_named(codec_name).literals,
             dropped=[each.name for each in tables if each.may_read and each.is_dropped],
             strict=strict,
             declarations={each.name: each.typed_declaration for each in tables}

@@ -20,6 +20,7 @@ from node.query.execution import REFUSED, Prepared, codec_named, execute, refusa
 from node.query.messages import Answer, Lacks, Read, Refusal, Rows, StatementRequest
 from node.query.node_plans import NodePlans
 from node.query.pages import Page, SkipNumbers, TakeNumbers, Wanted
+from node.query.reuse import Shared
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
 from stele.query.values.names import fold
@@ -66,7 +67,7 @@ class InNode:
         if ask.postgres is not None and ask.writes_max:
             tables = with_linked(tables, ask.tables)
         prepared = self.plans.prepared(admitted, schemas_of(tables))
-        return prepared and Attempt(admitted.ask, prepared, tables, source)
+        return prepared and Attempt(admitted.general, prepared, tables, source)
 
 
 def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
@@ -84,16 +85,14 @@ class Attempt:
     After `run`, `sent` has the messages that a worker would have sent before its result.
     """
 
-    def __init__(
-        self, ask: StatementRequest, prepared: Prepared, tables: Sequence[Table], source: Source
-    ) -> None:
+    def __init__(self, general: Shared, prepared: Prepared, tables: Sequence[Table], source: Source) -> None:
         self.sent: list[Lacks | Rows | Read] = []
         self.is_by_key = is_by_key(prepared.plan)
-        self._ask = ask
+        self._ask, self._restored = general.ask, general.restored
         self._prepared = prepared
         self._tables = tables
         self._source = source
-        self._values = _BoundedCodec(ask.codec)
+        self._values = _BoundedCodec(general.ask.codec)
         self._wanted: list[Wanted] = []
         self._pages: list[Page] = []
         self._used = 0
@@ -104,13 +103,14 @@ class Attempt:
         self.sent, self._used = [], 0
         self._values.allowance = ValueBudget(RUN_VALUES_MAX[self._ask.codec])
         try:
-            return execute(
+            found = execute(
                 self._ask, self._prepared, self._tables, self._values, self._read, self.sent.append
             )
+            return self._restored(found)
         except (TooCostly, MemoryError, RecursionError):  # A worker has other limits.
             return None
         except REFUSED as error:
-            return refusal_of(error, self._ask)
+            return self._restored(refusal_of(error, self._ask))
         except _ReadFailed as failed:
             cause = failed.error
         raise cause

@@ -29,12 +29,16 @@ class PostgresMetadata(NamedTuple):
     description: Description
     columns_line: bytes
     warnings: tuple[str, ...]
-    conversions: Sequence[tuple[int, Callable[[str], object]]] | None
+    conversions: Sequence[tuple[int, Callable[[str], object]]]
     """The checks of the constants, if the statement is a template (node.query.reuse)."""
 
 
 def prepare_postgres(
-    statement: str, tables: Sequence[Table], postgres: Postgres, former: Mapping[str, TableEntry | None]
+    statement: str,
+    tables: Sequence[Table],
+    postgres: Postgres,
+    former: Mapping[str, TableEntry | None],
+    is_template: bool,
 ) -> tuple[Plan, str, PostgresMetadata]:
     """A plan, its statement with the literals masked, and its description. Raises QueryError."""
     # Imported on demand: not all nodes need it, and it loads slowly.
@@ -65,7 +69,7 @@ def prepare_postgres(
     parameters = tuple([each if each in known else UNKNOWN.name for each in planned.parameter_names])
     description = Description(planned.command, parameters, columns)
     warnings = _untyped_mirrors(read) if any(each.is_beside_source for each in tables) else ()
-    converted = conversions(planned) if postgres.parameter_types else None
+    converted = conversions(planned) if is_template else ()
     return (
         planned,
         without_literals(statement),

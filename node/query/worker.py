@@ -13,22 +13,21 @@ import sys
 import traceback
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import lru_cache
 from os import nice
 from pathlib import Path
 from time import time_ns
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, BinaryIO
 
 import msgspec
 from msgspec.structs import replace
 
 from node import limits
-from node.query.codec import CodecName
 from node.query.cost_limits import PAGES_MAX, are_small, cheap_names
 from node.query.execution import (
     REFUSED,
     Former,
     Prepared,
+    Sources,
     codec_named,
     execute,
     former_declarations,
@@ -37,23 +36,25 @@ from node.query.execution import (
     schemas_of,
     sources_of,
 )
-from node.query.messages import Answer, Given, Postgres, Refusal, StatementRequest, Wants, framed
+from node.query.messages import Answer, Given, Refusal, StatementRequest, Wants, framed
 from node.query.reading import Page, Wanted
-from node.query.reuse import shared
+from node.query.reuse import PlanKey, Shared, shared
 from stele.common.piped_child import receive, send
+from stele.common.sized_cache import SMALL_CACHE_SIZE_BYTES, SizedCache, size_of
 from stele.common.system import limit_memory
+from stele.query.plan.statement import PLAN_SIZE_BYTES_MIN
 from stele.query.syntax.schema import Table
 from stele.query.syntax.tokens import may_read_past
 
 NICENESS = 5
 """Priority below the node's own, so that writes come first."""
 
-STATEMENTS_KEPT = 512
 STATEMENT_KEPT_LENGTH_MAX = 4_096
 """The length of the longest statement whose plan is cached."""
 
-TABLES_KEPT = 10_000
-"""The limit of tables across all cached schemas. Exceeding it clears the plan cache."""
+PLANS_SIZE_BYTES_MAX = 32 << 20
+SCHEMAS_SIZE_BYTES_MAX = 16 << 20
+"""The limit for the schemas that cached plans refer to. Exceeding it clears the plan cache."""
 
 PAGES_AHEAD_MAX = 4
 """How many unused read-ahead pages are kept for scans that have paused or ended."""
@@ -152,78 +153,78 @@ def _answered(ask: StatementRequest, node: _Node) -> Answer | Refusal:
         return Refusal("internal-error", "the query failed unexpectedly: the node's log has the cause")
 
 
-class _Runnable(NamedTuple):
-    ask: StatementRequest
-    prepared: Prepared
-    cheap_names: frozenset[str] | None
+_Planned = tuple[Prepared, frozenset[str] | None]
+"""A plan, and its `cheap_names`."""
 
 
-def _with_shared_plan(ask: StatementRequest, schemas: tuple[Table, ...]) -> _Runnable | None:
-    general = shared(ask, STATEMENT_KEPT_LENGTH_MAX)
-    if general.shown is None:
-        return None
-    ask = general.ask
-    try:
-        prepared, names = _planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, ())
-    except REFUSED:
-        return None  # The statement's own plan reports the error, with its position.
-    fitted = general.fitted(prepared)
-    return None if fitted is None else _Runnable(ask, fitted, names)
+class _Plans:
+    """Cached plans, which share one copy of equal schemas: a request may bring all of a ledger's tables."""
+
+    def __init__(self) -> None:
+        self._clear()
+
+    def _clear(self) -> None:
+        self._plans: SizedCache[PlanKey, _Planned] = SizedCache(PLANS_SIZE_BYTES_MAX)
+        self._sources: SizedCache[PlanKey, Sources] = SizedCache(SMALL_CACHE_SIZE_BYTES)
+        self._schemas: dict[tuple[Table, ...], tuple[Table, ...]] = {}
+        self._schemas_size_bytes = 0
+
+    def find(self, ask: StatementRequest, node: _Node) -> tuple[Shared, _Planned]:
+        """The plan of a statement's template, or else its own plan. Raises REFUSED."""
+        schemas = self._interned(schemas_of(ask.tables))
+        general = shared(ask, STATEMENT_KEPT_LENGTH_MAX)
+        if general.shown is not None:
+            with suppress(*REFUSED):  # The statement's own plan reports the error, with its position.
+                prepared, names = self._planned(general.plan_key(schemas))
+                if (fitted := general.fitted(prepared)) is not None:
+                    return general, (fitted, names)
+        former: Former = ()
+        if may_read_past(ask.statement):
+            ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
+            if (sources := self._sources.get(key := Shared(ask).plan_key(schemas))) is None:
+                sources = sources_of(ask.statement, schemas, ask.codec, ask.postgres)
+                self._sources.put(key, sources, PLAN_SIZE_BYTES_MIN + size_of(ask.statement))
+            former = former_declarations(ask, sources, node.read_pages)
+        return Shared(ask), self._planned(Shared(ask).plan_key(schemas, former))
+
+    def _interned(self, schemas: tuple[Table, ...]) -> tuple[Table, ...]:
+        if (known := self._schemas.get(schemas)) is not None:
+            return known
+        size_bytes = size_of(schemas)
+        if self._schemas_size_bytes + size_bytes > SCHEMAS_SIZE_BYTES_MAX:
+            self._clear()
+        self._schemas_size_bytes += size_bytes
+        return self._schemas.setdefault(schemas, schemas)
+
+    def _planned(self, key: PlanKey) -> _Planned:
+        if (found := self._plans.get(key)) is None:
+            statement, *_, former, _ = key
+            prepared = prepare(*key)
+            found = prepared, cheap_names(statement, prepared.plan)
+            if len(statement) <= STATEMENT_KEPT_LENGTH_MAX:
+                size_bytes = prepared.plan.size_bytes + size_of(statement, former)
+                if size_bytes <= PLANS_SIZE_BYTES_MAX:
+                    self._plans.put(key, found, size_bytes)
+        return found
 
 
-def _with_own_plan(ask: StatementRequest, schemas: tuple[Table, ...], node: _Node) -> _Runnable:
-    is_kept = len(ask.statement) <= STATEMENT_KEPT_LENGTH_MAX
-    planned, sources = (_planned, _sources) if is_kept else (_planned.__wrapped__, sources_of)
-    former: Former = ()
-    if may_read_past(ask.statement):
-        ask = ask if ask.now is not None else replace(ask, now=time_ns() // 1_000)
-        former = former_declarations(
-            ask, sources(ask.statement, schemas, ask.codec, ask.postgres), node.read_pages
-        )
-    return _Runnable(ask, *planned(ask.statement, schemas, ask.codec, ask.strict, ask.postgres, former))
+_plans = _Plans()
 
 
 def _run(ask: StatementRequest, node: _Node) -> Answer | Refusal:
-    schemas = _interned(schemas_of(ask.tables))
     try:
-        ask, prepared, names = _with_shared_plan(ask, schemas) or _with_own_plan(ask, schemas, node)
+        general, (prepared, names) = _plans.find(ask, node)
     except REFUSED as error:
         return replace(refusal_of(error, ask), is_unplanned=True)
+    ask = general.ask
     try:
         values = codec_named(ask.codec)
         found = execute(ask, prepared, ask.tables, values, node.read_pages, node.send, node.read_ahead)
     except REFUSED as error:
-        return refusal_of(error, ask)
+        found = refusal_of(error, ask)
+    found = general.restored(found)
     is_cheap = names is not None and are_small(node.first_pages, ask.codec)
     return replace(found, cheap_names=names) if is_cheap and isinstance(found, Answer) else found
-
-
-_sources = lru_cache(STATEMENTS_KEPT)(sources_of)
-_schemas: dict[tuple[Table, ...], tuple[Table, ...]] = {}
-
-
-def _interned(schemas: tuple[Table, ...]) -> tuple[Table, ...]:
-    """Intern `schemas`, so that cached plans share one copy. A request may bring all of a ledger's tables."""
-    if (known := _schemas.get(schemas)) is not None:
-        return known
-    if sum(map(len, _schemas)) + len(schemas) > TABLES_KEPT:
-        _schemas.clear()
-        _sources.cache_clear()
-        _planned.cache_clear()
-    return _schemas.setdefault(schemas, schemas)
-
-
-@lru_cache(STATEMENTS_KEPT)
-def _planned(
-    statement: str,
-    tables: Sequence[Table],
-    codec_name: CodecName,
-    strict: bool,
-    postgres: Postgres | None,
-    former: Former,
-) -> tuple[Prepared, frozenset[str] | None]:
-    prepared = prepare(statement, tables, codec_name, strict, postgres, former)
-    return prepared, cheap_names(statement, prepared.plan)
 
 
 if __name__ == "__main__":

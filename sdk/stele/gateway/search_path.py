@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
 from itertools import pairwise
 
+from stele.common.sized_cache import sized_cache
 from stele.gateway.errors import INVALID_VALUE, Refusal, refusal_of_syntax, unsupported
 from stele.query.postgres import syntax
 from stele.query.postgres.sqlstates import Invalid
@@ -30,7 +30,7 @@ def schemas_of(path: str) -> list[str]:
     return schemas
 
 
-@lru_cache(maxsize=64)
+@sized_cache
 def sees_public(path: str) -> bool:
     return "public" in schemas_of(path)
 

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Sequence
 from difflib import get_close_matches
 
 
@@ -38,6 +39,20 @@ class EvaluationFailed(QueryError):
 
 class KeyExists(EvaluationFailed):
     """An INSERT uses a key that another document already has."""
+
+
+def moved(message: str, pieces: Sequence[str], others: Sequence[str]) -> str:
+    """Move a message's position from the text in `pieces` to the text with the corresponding `others`."""
+    if (found := re.fullmatch(r"line (\d+), column (\d+): (.*)", message, re.DOTALL)) is None:
+        return message
+    lines = "".join(pieces).split("\n")[: int(found[1]) - 1]
+    rest, at = sum(map(len, lines)) + len(lines) + int(found[2]) - 1, 0
+    for piece, other in zip(pieces, others, strict=True):
+        if rest < len(piece):
+            at += rest if piece == other else 0
+            break
+        rest, at = rest - len(piece), at + len(other)
+    return str(QueryError(found[3], "".join(others), at))
 
 
 def suggestion(name: str, known: Iterable[str]) -> str:

@@ -277,15 +277,16 @@ def test_planning_in_the_node_and_its_caches_are_bounded(monkeypatch):
     monkeypatch.setattr(node_plans, "monotonic", lambda: now_s)
     monkeypatch.setattr(node_plans, "thread_time", lambda: len(planned) * 0.001)
     monkeypatch.setattr(node_plans, "prepare", lambda *key: planned.append(key) or prepare(*key))
-    monkeypatch.setattr(node_plans, "STATEMENTS_KEPT", 7)
-    monkeypatch.setattr(node_plans, "PLANS_KEPT", 5)
+    monkeypatch.setattr(node_plans, "NAMES_SIZE_BYTES_MAX", 5_000)
+    monkeypatch.setattr(node_plans, "PLANS_SIZE_BYTES_MAX", 200_000)
     cheap = in_node.InNode()
     for number in range(2000):
         now_s += 0.001
-        ask = asked(f"SELECT * FROM t WHERE n = {number}")  # noqa: S608
+        ask = asked(f"SELECT a{number} FROM t WHERE n = 1")  # noqa: S608
         assert cheap.attempt(ask, None) is None
         cheap.plans.admit(ask, frozenset("t"))
         cheap.attempt(ask, None)
     # 2 % of two seconds, and 10 ms at first.
     assert 45 <= len(planned) <= 52
-    assert (len(cheap.plans._names), len(cheap.plans._plans)) == (7, 5)
+    assert 0 < cheap.plans._names.size_bytes <= 5_000
+    assert 0 < cheap.plans._plans.size_bytes <= 200_000

@@ -146,11 +146,11 @@ def test_other_principals(books):
 
 
 def test_the_remembered_statements_are_bounded(books, monkeypatch):
-    monkeypatch.setattr(node_plans, "STATEMENTS_KEPT", 2)
+    monkeypatch.setattr(node_plans, "NAMES_SIZE_BYTES_MAX", 2_000)
     monkeypatch.setattr(books.node.node.services.workers, "in_node", kept := InNode())
     for spaces in range(4):
         books.same(BY_KEY + " " * spaces, "a")
-    assert len(kept.plans._names) == 2
+    assert 0 < kept.plans._names.size_bytes <= 2_000
 
 
 def test_a_transaction_sees_its_own_write_in_a_stream(books):

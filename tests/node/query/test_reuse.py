@@ -11,10 +11,11 @@ import pytest
 
 from node.ledger.transaction import Transaction
 from node.query import node_plans, worker
+from node.query.messages import Postgres, StatementRequest
+from node.query.reuse import shared
 from node.query.statistics import QueryStatistics
 from node.service.query_workers import QueryWorkers
 from stele.client import BlockingClient
-from stele.query.postgres.templates import template_of
 from tests.node.guarded import Guarded
 from tests.query.postgres_expressions import Expressions
 from tests.query.postgres_statements import script
@@ -48,7 +49,63 @@ FORMS = (
     "UPDATE t SET {a} = {x} WHERE id = {id} RETURNING {a}",
     "UPDATE t SET {a} = {a} + {x} WHERE id = {id}",
     "DELETE FROM t WHERE id = {id} AND {a} {compared} {x}",
+    'SELECT "id" FROM t /* 1, it\'s */ WHERE "{a}" {compared} {x} -- = 2\n AND id <> $1',
+    "UPDATE t SET {a} = {x}, small = $1 WHERE id = {id} RETURNING *",
 )
+
+FIELDS = {
+    "n": ("INT", "1 2 3 -1 0 -0 2.0 2.5 9007199254740993 999999999999999999 '2'"),
+    "amount": (
+        "DECIMAL(9, 2) CHECK (amount >= -9)",
+        "1 0.10 0.1 -0.0 1.005 -20.25 0.300000000000000001 '1.5'",
+    ),
+    "score": ("FLOAT", "0.1 0.2 0.30 -0.7 3 123456789.123456789 'x'"),
+    "name": ("STRING", "'a' 'it''s' '' '10' '9' '1e1' 'a\nb' '--' '\"' 5"),
+    "day": ("DATE", "'2020-01-02' '2020-02-30' '2021-05-06' '2020-01-02T03:04:05Z' 'soon' 1"),
+    "loose": (None, "1 2 0.1 0.2 -0.30 'a' '10' '9' '2020-01-02' 1234567890.1234567"),
+}
+PARTIQL_FORMS = (
+    "SELECT * FROM t WHERE id = {id}",
+    "SELECT VALUE id FROM t WHERE {a} {compared} {x}",
+    "SELECT id, {a} FROM t WHERE {a} {compared} {x} ORDER BY {a}, id LIMIT 2",
+    "SELECT id FROM t WHERE {a} BETWEEN {x} AND {y} OR id IN ({id}, 2)",
+    "SELECT COUNT(*) AS c FROM t WHERE t.{a} NOT IN ({x}, {y})",
+    "SELECT MAX({a}) AS c FROM t WHERE {a} {compared} {x}",
+    "SELECT id FROM t WHERE {a} IN ({x}, {y}) AND name LIKE 'a%'",
+    "SELECT id FROM t WHERE id = {id} AND {a} + {x} > {y}",
+    "SELECT id FROM t BY k WHERE k = {x}",
+    "SELECT id FROM t WHERE id = {id} AND {a} <> {x} AND\n loose <> {y} AND amuont IS NULL",
+    "SELECT /*+ permissive */ id FROM t WHERE {a} {compared} {x}",
+    'SELECT "id" FROM t /* 1, it\'s */ WHERE "{a}" {compared} {x} -- = 2\n AND id <> ? AND loose <> {y}',
+    "SELECT t.id FROM t JOIN t AS u ON u.n = t.id WHERE t.{a} = {x} AND u.id > {id}",
+    "INSERT INTO t (id, {a}) VALUES ({id}, {x}) RETURNING ALL NEW *",
+    "INSERT INTO t VALUE {{'id': {id}, '{a}': {x}, 'more': [{y}, ?]}} ON CONFLICT DO REPLACE EXCLUDED",
+    "UPDATE t SET {a} = {x}, loose = {y} WHERE id = {id} RETURNING ALL NEW *",
+    "UPDATE t SET {a} = {a} + {x} WHERE id = {id} RETURNING ALL NEW *",
+    "UPDATE t SET loose = {a} - {x}, n = n + ? WHERE id = {id} RETURNING ALL NEW *",
+    "DELETE FROM t WHERE id = {id} AND {a} {compared} {x}",
+)
+
+
+def template_of(statement, *parameters, postgres=Postgres()):  # noqa: B008
+    found = shared(StatementRequest(statement, [*parameters], [], postgres=postgres), 1_000)
+    return None if found.shown is None else found
+
+
+def partiql_statements(seed):
+    """As `similar_statements`. Odd seeds declare no types."""
+    random = Random(seed)
+    declared = [f", {name} {kind}" for name, (kind, _) in FIELDS.items() if kind and seed % 2 == 0]
+    yield f"CREATE TABLE t (id INT PRIMARY KEY{''.join(declared)})"
+    yield from (f"CREATE INDEX ON t ({name})" for name in random.sample([*FIELDS], 3))
+    for id_ in range(1, 7):
+        values = [random.choice(each.split(" ")[: 3 if kind else None]) for kind, each in FIELDS.values()]
+        yield f"INSERT INTO t (id, {', '.join(FIELDS)}) VALUES ({id_}, {', '.join(values)})"
+    for form in random.sample(PARTIQL_FORMS * 3, 3 * len(PARTIQL_FORMS)):
+        name, compared = random.choice([*FIELDS]), random.choice(("=", "=", "<", ">=", "<>"))
+        for _ in range(4):
+            x, y = random.choices(FIELDS[name][1].split(" "), k=2)
+            yield form.format(a=name, compared=compared, x=x, y=y, id=random.choice((*range(-1, 8), 100)))
 
 
 def similar_statements(seed):
@@ -99,11 +156,16 @@ def client(node, monkeypatch):
             client.delete_ledger(name)
 
 
-def seen(node, ledger, statement, zone="UTC"):
+def own_parameters(statement, is_postgres):
+    return ["2"] * ("$1" in statement) if is_postgres else [2] * statement.count("?")
+
+
+def seen(node, ledger, statement, zone="UTC", is_postgres=True):
     """A statement's response, its lines in the log of reads, its statistics and its journal entry."""
     if ledger == "own":
         statement += _PADDING
-    body = {"statement": statement, "dialect": "postgres", "time_zone": zone}
+    body = {"statement": statement, "parameters": own_parameters(statement, is_postgres)}
+    body |= {"dialect": "postgres", "time_zone": zone} if is_postgres else {}
     log, path = node.config.read_log_file, f"/v1/ledgers/{ledger}/query"
     size_bytes = log.stat().st_size
     with (
@@ -120,7 +182,7 @@ def seen(node, ledger, statement, zone="UTC"):
     return response.status, response.json, lines, statistics, entries
 
 
-@pytest.mark.parametrize("statements", [similar_statements, any_statements])
+@pytest.mark.parametrize("statements", [similar_statements, any_statements, partiql_statements])
 @pytest.mark.parametrize(
     "seed",
     [
@@ -130,10 +192,14 @@ def seen(node, ledger, statement, zone="UTC"):
 )
 def test_a_shared_plan_answers_as_the_own_plan_does(node, client, statements, seed):
     zone, statuses = ("Europe/Berlin", "UTC")[seed % 2], Counter()
+    is_postgres = statements is not partiql_statements
     for each in statements(seed):
-        found = seen(node, "shared", each, zone)
-        assert found == seen(node, "own", each, zone), each
-        statuses[found[0] == 200] += template_of(each) is not None
+        found = seen(node, "shared", each, zone, is_postgres)
+        assert found == seen(node, "own", each, zone, is_postgres), each
+        template = template_of(
+            each, *own_parameters(each, is_postgres), postgres=Postgres() if is_postgres else None
+        )
+        statuses[found[0] == 200] += template is not None
     assert statuses[True] > 10
     assert statuses[False] > 0
 
@@ -160,16 +226,19 @@ def test_unfit_constants_fail_as_without_reuse_and_take_no_number(node, client):
 
 
 @pytest.mark.system
-def test_other_constants_need_neither_a_worker_nor_a_plan(node, client):
+@pytest.mark.parametrize("is_postgres", [True, False])
+def test_other_constants_need_neither_a_worker_nor_a_plan(node, client, is_postgres):
     seen(node, "shared", "CREATE TABLE t (id int PRIMARY KEY, n int, note text)")
+    own = "$1" if is_postgres else "?"
 
     def transfer(number):
         for each in (
-            f"INSERT INTO t VALUES ({number}, 0, 'it''s {number}')",
+            f"INSERT INTO t (id, n, note) VALUES ({number}, 0, 'it''s {number}')",
             f"UPDATE t SET n = n + {50 - number * 20} WHERE id = {number};",
             f"SELECT n, note FROM t WHERE id = {number} LIMIT 21",
+            f'SELECT "n" FROM t /* 1 */ WHERE id = {number} AND n <> {own}',
         ):
-            status, *_ = seen(node, "shared", each)
+            status, *_ = seen(node, "shared", each, is_postgres=is_postgres)
             assert status == 200
 
     transfer(1)
@@ -191,6 +260,9 @@ def test_other_constants_need_neither_a_worker_nor_a_plan(node, client):
         "SELECT * FROM t WHERE a = 1 AND b IN (SELECT b FROM u)",
         "SELECT * FROM t WHERE a = 1 AND b = $1",
         "SELECT * FROM t WHERE a = 1 AND b = 'no end",
+        "SELECT * FROM t WHERE a = 1 AND b = $$ 'x' $$",
+        "SELECT * FROM t WHERE a = 1 AND b = E'x'",
+        "SELECT * FROM t WHERE a = 1 /* /* */ 'x' */",
         "INSERT INTO t VALUES (round(1.5, 0), ARRAY[1, 2, 3])",
         "EXPLAIN SELECT * FROM t WHERE a = 1",
         "CREATE TABLE t (a int CHECK (a > 0))",
@@ -200,10 +272,31 @@ def test_other_constants_stay(statement):
     assert template_of(statement) is None
 
 
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "SELECT 1, a + 1 FROM t WHERE a LIKE 'x%' AND b IN (1) AND c[0] = DATE '2020-01-02' LIMIT 5",
+        "SELECT * FROM t WHERE a = 1 AND b IN (SELECT b FROM u)",
+        "SELECT * FROM t WHERE a = 1 AND $1_INT_0 = b",
+        "SELECT * FROM t WHERE a = 1 AND b = `{c: 2}`",
+        "SELECT * FROM t WHERE a = 1 AND b = ?",
+    ],
+)
+def test_other_constants_of_partiql_stay(statement):
+    assert template_of(statement, postgres=None) is None
+
+
+def test_lifting_rounds_no_number():
+    found = template_of("INSERT INTO t {'a': [0.1, -9007199254740993, 0.300000000000000001]}", postgres=None)
+    assert found.ask.parameters == [0.1, -9007199254740993]
+    assert "0.300000000000000001" in found.ask.statement
+    assert found.shown == "INSERT INTO t {?: [?, ?, ?]}"
+
+
 def test_a_number_keeps_the_type_of_its_literal():
     found = template_of("DELETE FROM t /* a = 1 */ WHERE a IN (-2147483648, 2147483648, 1.50, 'it''s'::text)")
-    assert found.types == ("int4", "int8", "numeric", None)
-    assert found.constants == ("-2147483648", "2147483648", "1.50", "it's")
+    assert found.ask.postgres.parameter_types == ("int4", "int8", "numeric", None)
+    assert found.ask.parameters == ["-2147483648", "2147483648", "1.50", "it's"]
     assert found.shown == "DELETE FROM t   WHERE a IN (-?, ?, ?, ?::text)"
 
 

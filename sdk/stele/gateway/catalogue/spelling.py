@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from functools import lru_cache
 from typing import NamedTuple, cast
 
+from stele.common.sized_cache import sized_cache
 from stele.query.errors import QueryError
 from stele.query.postgres import casts, interval_styles, syntax, text_forms, zones
 from stele.query.postgres.columns import constant, default_of, type_of
@@ -33,11 +33,9 @@ _KEYWORD_CALLS = ("current_", "local", "session_user", "user")
 """The beginnings of the functions that are written without parentheses."""
 _ARITHMETIC = {"+": 1, "-": 1, "*": 2}
 """The operators' precedence."""
-_DEFAULTS_CACHED = 4096
-"""A migration builds the catalogue again after each definition."""
 
 
-@lru_cache(_DEFAULTS_CACHED)
+@sized_cache  # A migration builds the catalogue again after each definition.
 def default_text(field: Field, zone_name: str, interval_style: str) -> str:
     """A column's default under a session's settings. It is empty if the default is null."""
     try:

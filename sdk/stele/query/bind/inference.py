@@ -41,7 +41,7 @@ def type_of(node: Node) -> Type:
     if isinstance(node, Literal_):
         return of_value(plain(node.value))
     if isinstance(node, Parameter):
-        return Type(parameter=node.index)
+        return Type(parameter=node.index) if node.inferred is ANY else node.inferred
     return element_of(node) if has_one_column(node) else node.inferred
 
 

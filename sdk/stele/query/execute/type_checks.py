@@ -15,7 +15,7 @@ from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.resolution import field_read
 from stele.query.execute.run import Evaluate, Row, Rows
-from stele.query.syntax.tree import Case, Cast, Literal_, Name, Node, Path
+from stele.query.syntax.tree import Case, Cast, Literal_, Name, Node, Parameter, Path
 from stele.query.values.number_texts import is_number_text
 from stele.query.values.order import sort_key
 from stele.query.values.wrong_types import WrongValue
@@ -48,6 +48,8 @@ def may_misorder(binder: Binder, operands: Sequence[Node], scope: Scope) -> bool
         if isinstance(node, Literal_):
             return not is_number_text(node.value)
         given = type_of(node)
+        if isinstance(node, Parameter):  # A template's constant has a type unless it is a numeric string.
+            return given.kind != "ANY"
         is_text = given.kind == "STRING" and isinstance(node, Name | Path | Cast | Case)
         return given.is_declared or is_text or scope.is_key(node)
 

@@ -9,6 +9,7 @@ from typing import Any, Protocol
 
 from msgspec import structs
 
+from stele.common.sized_cache import size_of
 from stele.format.wording import plural
 from stele.query.bind.binder import Binder
 from stele.query.bind.dialect import REWRITES, Dialect, Rewrite
@@ -44,6 +45,10 @@ from stele.rules.declaration import Declaration
 
 Tables = Mapping[Any, Value]
 """The tables that a plan reads, keyed by name, or by a Snapshot, History or JournalRange for past data."""
+
+PLAN_SIZE_BYTES_MIN = 24 << 10
+_PLAN_SIZE_PER_TREE_BYTE = 4
+"""A plan's closures grow with its tree, and may hold converted copies of its constants."""
 
 
 class CompoundChange(Protocol):
@@ -93,6 +98,11 @@ class Plan:
     mistakes: Mistakes | None = None
     ignored: CreateTable | None = None
     """A CREATE TABLE IF NOT EXISTS whose table exists."""
+
+    @property
+    def size_bytes(self) -> int:
+        """An estimate of the plan's memory, with its folded constants and without the tables' schemas."""
+        return PLAN_SIZE_BYTES_MIN + _PLAN_SIZE_PER_TREE_BYTE * size_of(self.tree, self.schema_change)
 
     def sources(self, parameters: Sequence[Value], context: RunContext) -> tuple[Past, ...]:
         """The tables, current or historical, on which the result of a finished execution depends.

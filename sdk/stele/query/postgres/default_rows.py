@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import lru_cache
 from typing import Any, cast
 
 import msgspec
 from msgspec.structs import replace
 
+from stele.common.sized_cache import SizedCache
 from stele.format.canonical import canonicalize
 from stele.query.execute import run
 from stele.query.postgres.identity import with_identity
@@ -20,7 +20,10 @@ from stele.query.values.answers import Encoded
 from stele.query.values.model import Value
 from stele.rules.declaration import ION, Declaration, Field
 
-_DEFAULT_PLANS_CACHED = 256
+_DEFAULT_PLANS_SIZE_BYTES_MAX = 8 << 20
+_default_plans: SizedCache[tuple[tuple[Field, ...], str], PostgresPlan] = SizedCache(
+    _DEFAULT_PLANS_SIZE_BYTES_MAX
+)
 
 
 def with_initial_values(change: SchemaSteps, context: run.RunContext, time_zone: str) -> SchemaSteps:
@@ -47,9 +50,13 @@ def default_document(fields: tuple[Field, ...], context: run.RunContext, time_zo
     return cast("Encoded", change.document).payload
 
 
-@lru_cache(_DEFAULT_PLANS_CACHED)
 def _default_insert(fields: tuple[Field, ...], time_zone: str) -> PostgresPlan:
-    return plan("INSERT INTO t DEFAULT VALUES", [Table.new("t", Declaration(fields))], time_zone=time_zone)
+    if (found := _default_plans.get((fields, time_zone))) is None:
+        found = plan(
+            "INSERT INTO t DEFAULT VALUES", [Table.new("t", Declaration(fields))], time_zone=time_zone
+        )
+        _default_plans.put((fields, time_zone), found, found.size_bytes)
+    return found
 
 
 def proposed_rows(

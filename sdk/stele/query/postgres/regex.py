@@ -7,10 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from functools import lru_cache
 from itertools import islice
 from typing import NamedTuple
 
+from stele.common.sized_cache import sized_cache
 from stele.query.postgres import letters
 from stele.query.postgres.sqlstates import Failed, unsupported_value
 from stele.query.postgres.texts import check_work, joined
@@ -154,7 +154,7 @@ def _character_test(atom: str, flags: re.RegexFlag) -> Callable[[str], object]:
     return test
 
 
-@lru_cache(64)
+@sized_cache
 def _compiled(pattern: str, is_insensitive: bool) -> _Automaton:
     if len(pattern) > _LENGTH_MAX:
         raise unsupported_value(f"a regular expression of more than {_LENGTH_MAX} characters")

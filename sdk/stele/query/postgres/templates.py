@@ -1,10 +1,6 @@
-"""Turn a statement's constants into parameters, so that statements that differ in them share a plan.
+"""Which constants of a statement may become parameters of a template (node.query.reuse).
 
-The template must mean what the statement means, so most constants stay. One becomes a parameter only if
-
-- the statement is a SELECT, INSERT, UPDATE or DELETE without subqueries and parameters, and
-- it is a whole item of VALUES, or a whole operand of a column in WHERE or SET: after a comparison, `+`, `-`
-  or BETWEEN, or in the list of IN.
+The rules are those of PartiQL (stele.query.syntax.templates). A string may have a cast, as in `'a'::text`.
 
 A number keeps the type of its literal, and a string stays untyped. Planning converts a constant to its
 column's type, and refuses an unfit constant even if no row needs it. `conversions` finds that work in the
@@ -13,112 +9,72 @@ template's plan, so that a caller can do it before the run.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterator
-from functools import lru_cache
-from typing import NamedTuple
 
+from stele.query.postgres import syntax
 from stele.query.postgres.casts import Convert, number_literal, then
-from stele.query.postgres.statement import PostgresPlan
-from stele.query.postgres.tokens import FUNCTION_WORDS, RESERVED, masked, spans, unquoted
+from stele.query.postgres.statement import PostgresPlan, nodes_of, parse
+from stele.query.postgres.tokens import spans, unquoted, without_literals
+from stele.query.postgres.write_parser import Insert, Update
 from stele.query.syntax import tree
-
-SHAPES_KEPT = 1_024
-
-# A statement's shape has one letter for each token. Other names are "c", and other tokens "?".
-_LETTERS = {
-    **dict.fromkeys(RESERVED | FUNCTION_WORDS, "?"),
-    **dict.fromkeys(("=", "<>", "!=", "<", "<=", ">", ">="), "="),
-    **dict.fromkeys(("GROUP", "HAVING", "WINDOW", "ORDER", "LIMIT", "OFFSET", "FETCH", "FOR"), "E"),
-    **dict.fromkeys(("RETURNING", "ON", ";"), "E"),
-    **dict.fromkeys(("WITH", "TABLE", "UNION", "INTERSECT", "EXCEPT"), "!"),
-    **dict(zip("()[],.+-", "()(),.+-", strict=True)),
-    **{"SELECT": "S", "INSERT": "I", "UPDATE": "U", "DELETE": "D", "WHERE": "W", "SET": "T", "VALUES": "V"},
-    **{"AND": "&", "OR": "|", "NOT": "~", "IN": "N", "BETWEEN": "B", "::": ":"},
-}
-_LETTERS_BY_KIND = {"quoted": "c", "text": "t", "parameter": "!", "wrong": "!"}
-_is_plain_number = re.compile(r"[0-9]{1,18}(\.[0-9]{1,18})?").fullmatch
-
-_CONSTANT = r"(?:-?n|t(?::c)?)"
-_COLUMN = r"(?<=[WT&|~(,=])(?:c\.)*c"
-_END = r"(?=[W&|),E]|$)"
-_is_simple = re.compile(r"[SUD][^!SV]*|I[^!SV]*V[^!SV]*").fullmatch
-_clause = re.compile(r"(?:(?<=^U)[^TE]*T|(?<!\()W|V)[^E]*").search
-_operands = re.compile(
-    rf"""{_COLUMN}[-+=](?P<one>{_CONSTANT}){_END}
-    |{_COLUMN}~?B(?P<bounds>{_CONSTANT}&{_CONSTANT}){_END}
-    |{_COLUMN}~?N\((?P<items>{_CONSTANT}(?:,{_CONSTANT})*)\){_END}""",
-    re.VERBOSE,
-).finditer
-_items = re.compile(rf"[(,](?P<item>{_CONSTANT})(?=[,)])").finditer
-_constants = re.compile(r"-?n|t").finditer
+from stele.query.syntax.templates import COMPARING, Lifted, Lifting
+from stele.query.syntax.tokens import first_word
 
 
-class Template(NamedTuple):
-    """A statement with parameters for `constants`. A type of None is inferred, as for a string."""
-
-    text: str
-    types: tuple[str | None, ...]
-    constants: tuple[str, ...]
-    shown: str
-    """The original statement, with its literals masked."""
-
-
-def template_of(text: str) -> Template | None:
-    """The template of a statement; None if no constant can become a parameter."""
-    everything = [*spans(text)]
-    tokens = [each for each in everything if each[0] != "space"]
-    pieces: list[str] = []
-    types: list[str | None] = []
-    constants: list[str] = []
-    copied = 0
-    for first, behind in _places("".join([_letter(kind, value) for kind, value, _, _ in tokens])):
-        kind, value, _, end = tokens[behind - 1]
-        constants.append(unquoted(value) if kind == "text" else "-" * (behind - first - 1) + value)
-        types.append(None if kind == "text" else number_literal(constants[-1]).type.name)
-        # No space follows, so that `1AND` stays an error.
-        pieces += text[copied : tokens[first][2]], f" ${len(constants)}"
-        copied = end
-    if not constants:
-        return None
-    return Template("".join(pieces) + text[copied:], (*types,), (*constants,), masked(text, everything))
+def _liftable(text: str) -> tuple[set[int], int]:
+    if first_word(text) not in ("SELECT", "INSERT", "UPDATE", "DELETE"):
+        return set(), 0
+    root, *parts = nodes_of(parse(text))
+    found: list[syntax.Node | None] = []
+    match root:
+        case _ if any(isinstance(each, syntax.Query) for each in parts):
+            pass
+        case Insert(rows=tuple() as rows):
+            found += [value for row in rows for value in row]
+        case Update(assignments=assignments, where=where):
+            found += [each for _, value in assignments for each in (value, *_operands(value))]
+            found += _operands(where)
+        case syntax.Query(body=syntax.Select(where=where)):
+            found += _operands(where)
+    parameters = max([each.index + 1 for each in parts if isinstance(each, syntax.Parameter)], default=0)
+    return {at for each in found if (at := _constant_at(each)) is not None}, parameters
 
 
-def _letter(kind: str, value: str) -> str:
-    if kind == "name":
-        return _LETTERS.get(value.upper(), "c") if value.isascii() else "c"
-    if kind == "number":
-        return "n" if _is_plain_number(value) else "?"
-    return _LETTERS.get(value, "?") if kind in ("operator", "mark") else _LETTERS_BY_KIND.get(kind, "?")
+def _operands(node: syntax.Node | None) -> Iterator[syntax.Node]:
+    match node:
+        case syntax.InList(syntax.ColumnName(), items):
+            yield from items
+        case syntax.Operator(name, (syntax.ColumnName(), other)) if name in COMPARING or name in ("+", "-"):
+            yield other
+    for each in node.operands if isinstance(node, syntax.Logic | syntax.Operator) else ():
+        yield from _operands(each)
 
 
-@lru_cache(SHAPES_KEPT)
-def _places(shape: str) -> tuple[tuple[int, int], ...]:
-    """The ranges of tokens that become parameters: a constant each, with its sign."""
-    clause = _clause(shape) if _is_simple(shape) else None
-    if clause is None:
-        return ()
-    if shape[0] == "I":  # Deeper items are those of functions and arrays.
-        found = [
-            each
-            for each in _items(shape, *clause.span())
-            if shape.count("(", 0, each.end()) - shape.count(")", 0, each.end()) == 1
-        ]
-    else:
-        found = [*_operands(shape, *clause.span())]
-    return tuple(
-        [each.span() for part in found for each in _constants(shape, *part.span(part.lastindex or 0))]
-    )
+def _constant_at(node: syntax.Node | None) -> int | None:
+    match node:
+        # In `date '2020-01-02'`, the cast comes first, and takes no parameter.
+        case syntax.Cast(syntax.Constant() as text, syntax.TypeName(modifiers=())) if text.at < node.at:
+            return text.at
+        case syntax.Number() | syntax.Constant():
+            return node.at
+    return None
 
 
-def conversions(planned: PostgresPlan) -> list[tuple[int, Convert]] | None:
+def _lifted(text: str, number: int) -> Lifted:
+    if text[0] == "'":
+        return Lifted(f"${number}", unquoted(text[1:-1]))
+    return Lifted(f"${number}", text, number_literal(text).type.name)
+
+
+LIFTING = Lifting(lambda text: [each[2:] for each in spans(text)], _liftable, _lifted, without_literals)
+
+
+def conversions(planned: PostgresPlan) -> list[tuple[int, Convert]]:
     """What planning does with a template's constants, as (index of a parameter, function of its text).
 
-    The functions raise QueryError for an unfit constant. Returns None if the plan has dropped a parameter,
-    whose conversion is then unknown.
+    The functions raise QueryError for an unfit constant. A parameter that the plan has dropped is absent.
     """
-    found = [*_conversions(planned.tree, planned.readers.__getitem__)]
-    return found if len({index for index, _ in found}) == planned.parameters else None
+    return [*_conversions(planned.tree, planned.readers.__getitem__)]
 
 
 def _conversions(root: object, reader: Callable[[int], Convert]) -> Iterator[tuple[int, Convert]]:

@@ -206,13 +206,8 @@ def calls(text: str, functions: Iterable[str]) -> bool:
 
 def without_literals(text: str) -> str:
     """The statement without comments, and with a question mark for each text and number."""
-    return masked(text, spans(text))
-
-
-def masked(text: str, parts: Iterable[tuple[str, str, int, int]]) -> str:
-    """As `without_literals`, for a statement whose `spans` are known."""
     kept = [
         " " if kind == "space" else "?" if kind in (*_CONSTANTS, "wrong") else text[at:end]
-        for kind, _, at, end in parts
+        for kind, _, at, end in spans(text)
     ]
     return "".join(kept).strip()

@@ -7,9 +7,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import UTC, timedelta, timezone, tzinfo
-from functools import cache, lru_cache
+from functools import cache
 from zoneinfo import ZoneInfo, available_timezones
 
+from stele.common.sized_cache import sized_cache
 from stele.query.postgres import intervals
 from stele.query.postgres.intervals import DAY_S, SECOND_US, Interval
 from stele.query.postgres.sqlstates import INVALID_ARGUMENT, Failed, Invalid, unsupported_value
@@ -113,7 +114,7 @@ def _listed() -> dict[str, str]:
     return {each.lower(): each for each in available_timezones() - {"localtime"}}
 
 
-@lru_cache(maxsize=1024)
+@sized_cache
 def named(text: str) -> tzinfo:
     """Resolve an IANA zone name or a POSIX offset. Only listed names reach the file system."""
     if text == "UTC":

@@ -38,6 +38,7 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values.model import MISSING, Literals, Value, is_number
 from stele.query.values.names import fold, words
+from stele.query.values.static_types import NUMBERS, Type
 from stele.query.values.timestamps import Timestamp
 from stele.query.values.truncation import UNIT_UNKNOWN, UNITS
 
@@ -92,7 +93,7 @@ class Parser:
         self.tokens = tokenize(text)
         self.place = 0
         self.depth = 0
-        self.parameters = 0
+        self.parameters = self.placeholders = 0
         self.past_tables: dict[str, PastTable] = {}
         """Sources such as `t AS OF …` and `history(t)`, by their generated names in the tree."""
 
@@ -415,6 +416,8 @@ class Parser:
             return self.time_literal(token)
         if token.word == "TIMESTAMP" and self.next_is("WITH", "WITHOUT", ahead=1):
             return self.time_literal(token)
+        if self.literals.are_lifted and token.word.startswith("$"):
+            return self.placeholder(token)
         if self.is_foreign_parameter(self.place):
             detail = "a parameter is a question mark, ?, and the values are given in their order"
             raise QueryInvalid(detail, self.text, token.at)
@@ -452,6 +455,15 @@ class Parser:
         self.place += 1
         self.parameters += 1
         return Parameter(self.parameters - 1, at=token.at)
+
+    def placeholder(self, token: Token) -> Node:
+        """Parse a template's `$NUMBER_KIND_SCALE`. Only a string's content needs checks in each run."""
+        self.place += 1
+        self.placeholders += 1
+        number, kind, scale = token.word[1:].split("_")
+        index = int(number) - 1
+        inferred = Type(kind, scale=int(scale), parameter=None if kind in NUMBERS else index)
+        return Parameter(index, at=token.at, inferred=inferred)
 
     def scoped(self, token: Token) -> Node:
         self.place += 1

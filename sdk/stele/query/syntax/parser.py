@@ -93,7 +93,7 @@ def _parsed(text: str, literals: Literals | None) -> Statement:
     parser.take(";")
     if parser.token.kind != "end":
         raise parser.unfinished()
-    return Statement(found, parser.parameters, parser.past_tables)
+    return Statement(found, parser.parameters + parser.placeholders, parser.past_tables)
 
 
 class _StatementParser(QueryParser, DefinitionParser):

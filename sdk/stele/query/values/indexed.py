@@ -16,6 +16,7 @@ from typing import Final, Literal, NamedTuple
 
 import msgspec
 
+from stele.common.sized_cache import sized_cache
 from stele.query.values import ranges
 from stele.query.values.decimals import DeclaredDecimal, as_number, digits_of
 from stele.query.values.model import MISSING, Bag, Value, as_time, is_number, plain
@@ -291,7 +292,7 @@ def _nearest(number: Value) -> tuple[int | float, bool]:
     return found, math.isfinite(found) and order_key(found) == order_key(digits_of(number))
 
 
-@lru_cache(1024)
+@sized_cache
 def _times_around(text: str) -> tuple[Timestamp, Timestamp]:
     """The two consecutive whole-second times whose UTC strings sort just before and just after `text`.
 

@@ -7,16 +7,16 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterator
-from functools import lru_cache
 
+from stele.common.sized_cache import compiled, sized_cache
 from stele.query.errors import EvaluationFailed
 
 
-@lru_cache(256)
+@sized_cache
 def matcher(pattern: str, escape: str | None = None) -> Callable[[str], bool]:
     """Compile a pattern to a predicate. Raises EvaluationFailed."""
     parts = _parts(pattern, escape)
-    first, *rest = [re.compile(part, re.DOTALL) for part in parts]
+    first, *rest = [compiled(part, re.DOTALL) for part in parts]
     if not rest:
         return lambda text: first.fullmatch(text) is not None
     if len(parts) == 3 and not parts[0] and not parts[2]:

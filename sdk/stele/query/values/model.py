@@ -88,12 +88,14 @@ class Literals(NamedTuple):
     `ion` raises ValueError. `are_exact`: documents and parameters may contain `Exact` wrappers, which keep
     Ion details such as annotations. `edited(whole, before, after)` rebuilds the Ion collection `whole` after
     its simplified value has changed from `before` to `after`, or raises EvaluationFailed.
+    `are_lifted`: the text is a template, with placeholders for literals (stele.query.syntax.templates).
     """
 
     fraction: Callable[[str], Value]
     ion: Callable[[str], Value]
     are_exact: bool = False
     edited: Callable[[object, Value, Value], Value] | None = None
+    are_lifted: bool = False
 
 
 def is_known(value: Value) -> bool:

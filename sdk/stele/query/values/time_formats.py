@@ -6,9 +6,9 @@ Pattern letters are those of Unicode TR 35.
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 from itertools import pairwise
 
+from stele.common.sized_cache import compiled, sized_cache
 from stele.query.errors import EvaluationFailed
 from stele.query.values.timestamps import Precision, Timestamp
 
@@ -30,7 +30,7 @@ _WORD = re.compile(r"'(?:[^']|'')*'|([A-Za-z])\1*|[^A-Za-z']+", re.DOTALL)
 _LETTERS = "yMdaHhmsSnXx"
 
 
-@lru_cache(256)
+@sized_cache
 def _words(pattern: str) -> tuple[str, ...]:
     """Split a time pattern into tokens such as `yyyy` and `-`. Raises EvaluationFailed."""
     words: list[str] = []
@@ -111,7 +111,7 @@ _READ = {
 _READ |= dict.fromkeys("MdHhms", r"\d{1,2}") | {letter * 2: r"\d\d" for letter in "MdHhms"}
 
 
-@lru_cache(256)
+@sized_cache
 def _reader(pattern: str) -> re.Pattern[str]:
     """Compile a time pattern to a regular expression. Raises EvaluationFailed."""
     parts: list[str] = []
@@ -127,7 +127,7 @@ def _reader(pattern: str) -> re.Pattern[str]:
         letters.add(word[0])
         parts.append(f"(?P<{word[0]}>{expression})")
     _check_complete(letters, pattern)
-    return re.compile("".join(parts), re.IGNORECASE)
+    return compiled("".join(parts), re.IGNORECASE)
 
 
 def _check_complete(letters: set[str], pattern: str) -> None:
