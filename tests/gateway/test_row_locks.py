@@ -165,6 +165,34 @@ def test_only_the_returned_rows_are_locked_and_in_their_mode(shop):
     assert outcome(shop.b, "SELECT id FROM t WHERE id = 3 FOR UPDATE NOWAIT") == [(3,)]
 
 
+@pytest.mark.parametrize(
+    ("statement", "locked"),
+    [
+        ("SELECT * FROM (SELECT id FROM t WHERE tag = 'y' FOR UPDATE) x WHERE id = 3 LIMIT 1", [2, 3]),
+        ("WITH w AS (SELECT n FROM t ORDER BY id LIMIT 1 OFFSET 1 FOR SHARE) SELECT count(*) FROM w", [2]),
+        ("SELECT EXISTS (SELECT 1 FROM t WHERE code = 'a' FOR UPDATE)", [1]),
+        ("SELECT (SELECT n FROM t u WHERE u.id = t.id + 1 FOR UPDATE) FROM t WHERE id = 2", [3]),
+        ("UPDATE t SET n = 1 WHERE id + 1 IN (SELECT id FROM t ORDER BY id DESC LIMIT 1 FOR UPDATE)", [2, 3]),
+        ("DELETE FROM child WHERE t IN (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE)", [1]),
+        ("INSERT INTO child (id) SELECT '7' FROM t WHERE id = 2 FOR SHARE", [2]),
+    ],
+)
+def test_a_subquery_locks_the_rows_that_it_yields(shop, statement, locked):
+    shop.a.execute("INSERT INTO child VALUES (1, 3)")
+    shop.a.execute(f"BEGIN; {statement}")
+    probe = "SELECT id FROM t WHERE id = {} FOR UPDATE NOWAIT"
+    assert [key for key in (1, 2, 3) if outcome(shop.b, probe.format(key)) == "55P03"] == locked
+
+
+def test_a_write_waits_for_the_row_of_its_subquery_and_then_takes_the_next(shop):
+    take = "UPDATE t SET n = 1 WHERE id IN (SELECT id FROM t WHERE n = 0 ORDER BY id LIMIT 1 {}) RETURNING id"
+    assert outcome(shop.a, f"BEGIN; {take.format('FOR UPDATE')}") == [(1,)]
+    assert outcome(shop.b, take.format("FOR UPDATE NOWAIT")) == "55P03"
+    waiting = shop.waiting(shop.b, take.format("FOR UPDATE"))
+    shop.a.execute("COMMIT")
+    assert waiting.result(HANG_S) == [(2,)]
+
+
 def test_a_role_that_may_only_read_locks_nothing():
     tables = [Table(TableEntry(name, "active"), may_write=name == "own") for name in ("own", "other")]
     assert [table for _, table, _, _ in plan("SELECT 1 FROM own, other FOR UPDATE", tables).locks] == ["own"]

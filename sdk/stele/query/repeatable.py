@@ -5,6 +5,7 @@ from __future__ import annotations
 from stele.query.syntax.parser import parse
 from stele.query.syntax.tree import Call, outermost
 from stele.query.values.functions import FUNCTIONS
+from stele.query.values.routines import LOCKING
 
 
 def changing_function(statement: str) -> str | None:
@@ -24,7 +25,7 @@ def changing_call(nodes: tuple[object, ...]) -> str | None:
         function = FUNCTIONS.get(call.function)
         if not call.arguments and (call.function == "TXID" or (function and function.defaults_to_now)):
             return call.function
-        if call.routine is not None and call.routine.passing == "context":
+        if call.routine is not None and call.routine.passing == "context" and call.function != LOCKING:
             return call.function
         calls += outermost(call.arguments, Call)
     return None

@@ -10,7 +10,7 @@ from stele.query.execute.run import RunContext
 from stele.query.postgres.scopes import column_key, read, result_columns
 from stele.query.syntax import tree
 from stele.query.values.model import Value
-from stele.query.values.routines import Routine
+from stele.query.values.routines import LOCKING, Routine
 
 
 class Lock(NamedTuple):
@@ -34,6 +34,6 @@ def locking(subquery: tree.Source, columns: int, locks: Sequence[Lock]) -> tree.
         note_locks(locks, context, row)
         return row.get(column_key(0))
 
-    first = tree.Call.of(Routine("FOR UPDATE", first_column, "context"), (read(subquery),))
+    first = tree.Call.of(Routine(LOCKING, first_column, "context"), (read(subquery),))
     others = [read(subquery, column_key(place)) for place in range(1, columns)]
     return tree.Select(result_columns([first, *others]), subquery)

@@ -11,6 +11,8 @@ from stele.query.values.model import Value
 Passing = Literal["known", "all", "lazy", "context"]
 COLUMN = "column"
 """Begins the names of the routines that give a stored field the type of its column."""
+LOCKING = "FOR UPDATE"
+"""The routine that notes a subquery's locks in the run's context. Its result does not depend on that."""
 
 
 @dataclass(eq=False, slots=True)

@@ -7,6 +7,7 @@ warning or an effect. An expression without names counts as harmless: it is the 
 from __future__ import annotations
 
 from stele.query.bind.binder import Binder
+from stele.query.bind.clauses import with_column_name
 from stele.query.syntax import tree
 from stele.query.values.order import MIRRORED
 
@@ -49,7 +50,8 @@ def _parts(node: tree.Node) -> tuple[object, ...] | None:
         case tree.Name() | tree.Path(tree.Name()) | tree.Star() | tree.Source(tree.Name()):
             return ()
         case tree.Source(tree.Select() as query) | (tree.Select(limit=tree.Literal_(1)) as query):
-            clauses = query.columns, query.source, query.where, query.group, query.having, query.order
+            order = tuple([with_column_name(each, query.columns) for each in query.order])
+            clauses = query.columns, query.source, query.where, query.group, query.having, order
             return None if query.let or query.exclude else (*clauses, query.limit, query.offset)
         case tree.Source(tree.SetOperation(left=left, right=right, recursion=None)):
             return tree.Source(left), tree.Source(right)
