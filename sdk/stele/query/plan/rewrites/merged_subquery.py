@@ -105,7 +105,7 @@ def _is_separable(node: Select, source: Source, inner: Select, scope: Scope) -> 
 
 def _spliced(node: Any, source: Source, inner: Select) -> tuple[Any, Node | None]:
     """FROM with the subquery's sources in its place, and the condition that WHERE must add."""
-    if not isinstance(node, Join):
+    if not isinstance(node, Join) or inner.source is None:
         return inner.source, inner.where
     if node.right is not source:
         left, where = _spliced(node.left, source, inner)
