@@ -47,7 +47,7 @@ class _Naive(QueryPlanner):
         super().__init__(Binder(text, dialect), Steps(), {}, {})
         self.sources = _NaiveSources(self.compiler, self.steps, {}, {}, self.sources._streamed)
 
-    def subquery(self, node: Select | SetOperation, scope: Scope) -> Evaluate:
+    def subquery(self, node: Select | SetOperation, scope: Scope, is_tested: bool = False) -> Evaluate:
         query = self.query(node, scope)
         return lambda row: (list if query.is_ordered else Bag)(query.values(row))
 
