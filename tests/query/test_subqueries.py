@@ -86,13 +86,13 @@ def test_a_subquery_stops_early(drivers, text, is_postgres):
         ("SELECT 1 AS e FROM (SELECT 1 AS d) x WHERE EXISTS (SELECT * FROM t WHERE upper(s) = $1)", ["NEW"]),
         ("SELECT EXISTS (SELECT id FROM t UNION SELECT c FROM t)", []),
         (
-            "SELECT a.id FROM t a WHERE a.c = 3 AND EXISTS (SELECT 1 FROM t b WHERE b.s = 'new' OR b.n = a.n)",
+            "SELECT id FROM t a WHERE c = 3 AND EXISTS (SELECT 1 FROM t WHERE s = 'new' OR n = a.n)",
             [],
         ),
         ("SELECT * FROM (SELECT * FROM t) x WHERE id = $1", ["77"]),
         ("SELECT x.t_id, 1 / x.t_id FROM (SELECT t.id AS t_id, t.c AS t_c FROM t) x WHERE x.t_c = 3", []),
         (
-            "WITH a AS (SELECT * FROM t WHERE s = 'new'), b (k) AS (SELECT c FROM a) SELECT * FROM b WHERE k = 3",
+            "WITH a AS (TABLE t), b (k) AS (SELECT c FROM a WHERE s = 'new') SELECT * FROM b WHERE k = 3",
             [],
         ),
         ("WITH w AS (SELECT * FROM t) SELECT a.id, b.id FROM w a, w b WHERE a.id = 1 AND b.c = 2", []),
@@ -134,12 +134,24 @@ def test_conditions_and_limits_reach_the_table(drivers, text, parameters):
         "SELECT t.id FROM t LEFT JOIN (SELECT c FROM t GROUP BY c) g ON g.c = t.id WHERE g.c IS NULL",
         "SELECT count(x.*) FROM t LEFT JOIN (SELECT s FROM t) x ON x.s = t.s WHERE t.c = 1",
         "SELECT (SELECT x.k) FROM (SELECT upper(s) AS k FROM t) x GROUP BY k",
-        "WITH w AS (TABLE t) SELECT id FROM w a WHERE c = 1 AND EXISTS (SELECT 1 FROM w b WHERE b.n = a.id + 15)",
+        "WITH w AS (TABLE t) SELECT id FROM w a WHERE c = 1 AND EXISTS (SELECT 1 FROM w WHERE n = a.id + 15)",
         "SELECT EXISTS (SELECT DISTINCT s FROM t OFFSET 3), EXISTS (SELECT 1 FROM t LIMIT 0)",
     ],
 )
 def test_no_rewrite_changes_rows_or_errors(drivers, text):
     assert run(drivers[0], text).answer == plainly(drivers[0], text).answer
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT * FROM (SELECT id FROM t WHERE c = 3 FOR UPDATE) x",
+    ],
+)
+def test_a_cosigned_answer_has_the_same_bytes(drivers, text):
+    found = run(drivers[0], text, is_cosigned=True).answer
+    assert not isinstance(found, Refusal)
+    assert found == plainly(drivers[0], text, is_cosigned=True).answer
 
 
 @pytest.mark.parametrize("is_postgres", [True, False])

@@ -41,7 +41,7 @@ from stele.query.postgres.tokens import READING_COUNTERS, calls
 from stele.query.postgres.write_parser import Write
 from stele.wire import postgres as wire
 
-_may_lock = re.compile(r"\b(?:update|share)\b", re.IGNORECASE).search
+_may_lock = re.compile(r"\b(?:for|key)\s*(?:update\b|share\b|/\*|--)", re.IGNORECASE).search
 
 
 class Executor:
@@ -298,6 +298,9 @@ class Executor:
             if transactions.in_block or transactions.has_begun or portal.shares_query:
                 raise Refusal(IN_TRANSACTION, f"{command} cannot run inside a transaction block")
             is_alone = True
+        if not defines and _locks_rows(portal.statement):
+            transactions.keep_open()
+            is_alone = False  # Alone, it would be repeated after NOWAIT has refused it.
         # Only in a transaction can a write be interrupted with a known outcome.
         if is_alone and (self._settings["statement_timeout"] == "0" or defines):
             if portal.statement.columns:  # After the commit, it is too late to refuse the result.

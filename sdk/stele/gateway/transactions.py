@@ -217,9 +217,13 @@ class Transactions:
             await asyncio.sleep(0)  # A cancellation takes effect here.
         raise Refusal(SERIALIZATION_FAILURE, "a row stayed locked for too long: run the transaction again")
 
+    def keep_open(self) -> None:
+        """Let a transaction that locks rows last as long as its connection."""
+        self._locks.keep_transaction(is_kept=True)
+
     async def lock(self, query: Statement) -> AsyncGenerator[Part, None]:
         """Run a query that locks rows, so that a rollback to a savepoint releases them."""
-        self._locks.keep_transaction(is_kept=True)
+        self.keep_open()
         number = self._savepoints.number_to_set(self._written)
         async with aclosing(self.of_ledger().run(query, savepoint=number)) as parts:
             async for part in parts:
