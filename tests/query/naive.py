@@ -65,6 +65,7 @@ class _NaiveSources(SourcePlanner):
         needs=None,
         first=None,
         ends=None,
+        leads=(),
     ) -> tuple[Found, Scope]:
         return Found(self._rows(node, scope), frozenset()), bound(node, scope)
 

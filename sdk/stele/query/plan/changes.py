@@ -19,6 +19,7 @@ from stele.query.execute.run import Evaluate, Row, Rows, Table
 from stele.query.execute.sorting import ROWS_MAX, ordered, with_order_check
 from stele.query.execute.suspects import clearing_suspects
 from stele.query.plan.primary_key import inserted_key
+from stele.query.plan.rewrites.narrowed_join import narrowed_join
 from stele.query.plan.sources import UNNAMED, SourcePlanner
 from stele.query.syntax.other_databases import UPSERT
 from stele.query.syntax.tree import (
@@ -347,13 +348,15 @@ class ChangeCompiler:
             if isinstance(key.expression, Literal_):
                 message = "ORDER BY takes a field here: a constant would choose arbitrary documents"
                 raise self.binder.wrong(message, key.expression)
+        terms, is_joined = terms_of(node.where), node.others is not None
         ranged, inner = self._sources.ordered_source(
             joined,
             scope.nested(),
-            terms_of(node.where),
+            terms,
             limited,
             may_stop=bool(limited),
-            is_fixed=node.others is not None,
+            is_fixed=is_joined,
+            leads=narrowed_join(self._sources, joined, terms, scope, writes=is_joined),
         )
         rows = ranged.rows
         editor = Editor(self._compiler, node, scope.width + 2, inner)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from stele.query.plan.access_path import Access
@@ -104,6 +104,12 @@ class Steps:
             self._rows[-1]["missing_index"] = reading.missing_index
         for each in others:
             self.add(each)
+
+    def include(self, other: Steps) -> None:
+        """Add the steps of an attempt under a budget. It gives no advice, because it makes no long scan."""
+        self.readings += [replace(each, wanted=()) for each in other.readings]
+        for each in other.rows():
+            self.add(each["step"])
 
     def sort(self, order: Sequence[Sort], *, keeps_all: bool) -> None:
         keys = [(name_of(each.expression) or "…") + (" DESC" if each.descending else "") for each in order]

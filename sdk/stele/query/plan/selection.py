@@ -36,6 +36,8 @@ from stele.query.plan.ordered_reading import Ends
 from stele.query.plan.rewrites.driver import rewritten
 from stele.query.plan.rewrites.early_stop import up_to_first_row
 from stele.query.plan.rewrites.failures import is_harmless
+from stele.query.plan.rewrites.limit_before_join import Page, by_document
+from stele.query.plan.rewrites.narrowed_join import narrowed_join
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
 from stele.query.plan.used_fields import only_copies, only_reads, used_fields
 from stele.query.syntax.schema import Index
@@ -205,7 +207,7 @@ class QueryPlanner:
         rows: Rows = lambda row: [row]  # noqa: E731
         is_ordered = False
         extreme: tuple[Sort, ...] = ()
-        totals = entry_count = first_revisions = in_order = place = None
+        totals = entry_count = first_revisions = in_order = place = page = None
         is_single = isinstance(node.source, Source) and bool(self.sources.used_fields)
         sorts_first = is_single and not (is_grouped or windows) and self._sorts_first(node, order)
         filters_first = is_single and not sorts_first and node.where is not None
@@ -219,6 +221,13 @@ class QueryPlanner:
             may_stop = bool(extreme) or (node.limit is not None and not windows)
             feeds_order = self.compiler.feeds_order
             self.compiler.feeds_order = depends_on_order((*found, *windows)) or (feeds_order and not may_stop)
+            if isinstance(node.source, Join) and not windows:
+                bounded = partial(self._bounds, node, scope)
+                page = Page.of(
+                    self.sources, replace(node, order=order), scope, bounded, is_grouped=is_grouped
+                )
+            leads = () if node.let else narrowed_join(self.sources, node.source, terms, scope)
+            ends = Ends(has_let=bool(node.let)) if windows or node.let else self._ends(node, order, found)
             ranged, inner = self.sources.ordered_source(
                 self.sources.keyed(node.source, inner) if self.compiler.feeds_order else node.source,
                 inner,
@@ -227,7 +236,8 @@ class QueryPlanner:
                 may_stop=may_stop,
                 needs=None if windows else self._needs(node, scope, found),
                 first=(node.let, node.where, order * sorts_first) if sorts_first or filters_first else None,
-                ends=Ends(has_let=bool(node.let)) if windows or node.let else self._ends(node, order, found),
+                ends=page.ends if page and is_grouped else ends,
+                leads=(*leads, page.planned) if page else leads,
             )
             rows, is_ordered, totals = ranged.rows, ranged.is_ordered, ranged.totals
             entry_count, first_revisions = ranged.entry_count, ranged.first_revisions
@@ -255,12 +265,14 @@ class QueryPlanner:
         if is_grouped:
             if is_ordered and extreme:
                 rows = self._first_known(rows, inner, extreme[0])
-            is_ordered = False
+            is_ordered = is_ordered and page is not None
             before = rows, inner
-            rows, inner = self._grouped(node, *before, found, place)
+            rows, inner = self._grouped(node, *before, found, place, is_paged=is_ordered)
             group = tuple([self._named_by_column(each, named, inner) for each in node.group or ()])
             if group != (node.group or ()):
-                rows, inner = self._grouped(replace(node, group=group), *before, found, place)
+                rows, inner = self._grouped(
+                    replace(node, group=group), *before, found, place, is_paged=is_ordered
+                )
             elif totals is not None:
                 rows = totals.instead_of(rows, _once_each(found, before[1]).values(), self.dialect)
             elif entry_count is not None and before[0] is unchecked:  # Checks of names need the documents.
@@ -421,7 +433,14 @@ class QueryPlanner:
         return table if is_count and table not in self._past_tables else None
 
     def _grouped(
-        self, node: Select, rows: Rows, scope: Scope, calls: tuple[Aggregate, ...], place: Place | None
+        self,
+        node: Select,
+        rows: Rows,
+        scope: Scope,
+        calls: tuple[Aggregate, ...],
+        place: Place | None,
+        *,
+        is_paged: bool = False,
     ) -> tuple[Rows, Scope]:
         """Plan GROUP BY. Each row has a group's keys, its aggregates, and any GROUP AS value."""
         keys = [key.expression for key in node.group or ()]
@@ -453,7 +472,8 @@ class QueryPlanner:
             aggregates,
             members if node.group_name is not None else None,
         )
-        return lambda row: grouping.rows(row, rows(row)), replace(after, aggregates=slots)
+        groups = by_document(grouping, rows, base) if is_paged else lambda row: grouping.rows(row, rows(row))
+        return groups, replace(after, aggregates=slots)
 
     def _argument(self, aggregate: Aggregate, node: Node, scope: Scope) -> Evaluate:
         """Compile an aggregate's argument. For SUM and AVG, only the total is rounded."""

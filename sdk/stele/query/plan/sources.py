@@ -6,6 +6,7 @@ Rows are tuples to which each source appends its variables.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from copy import copy
 from dataclasses import replace
 from functools import partial, reduce
 from itertools import repeat
@@ -98,6 +99,7 @@ class Wishes(NamedTuple):
     `is_for_all`: the item is read again for each row of a full scan.
     `first`: the expressions that filter or sort a single table. The fields that they use are decoded first,
     and the remaining fields only for the selected rows (stele.query.values.projection).
+    `leads` change the plan of the first item, one after the other.
     """
 
     where: tuple[Condition, ...] = ()
@@ -108,12 +110,14 @@ class Wishes(NamedTuple):
     needs: Needs = Needs()
     first: object = None
     ends: Ends = Ends()
+    leads: tuple[Lead, ...] = ()
 
 
 class Found(NamedTuple):
     """A planned source or join. It depends on the `slots` of earlier sources.
 
     `is_ordered`: the rows arrive in the required order. `is_all`: no condition filters them.
+    `access` is set for a table in which a key has one row.
     """
 
     rows: Rows
@@ -124,6 +128,11 @@ class Found(NamedTuple):
     entry_count: EntryCount | None = None
     first_revisions: FirstRevisions | None = None
     in_order: OrderedReading | None = None
+    access: Access | None = None
+
+
+Lead = Callable[[Found, Source, Scope, Scope, Wishes], Found]
+"""Changes the plan of a source. It also gets the scopes before that source and after all sources."""
 
 
 class _Shortcuts(NamedTuple):
@@ -171,6 +180,15 @@ class SourcePlanner:
         self.used_tables: set[str] = set()
         self.used_indexes: dict[tuple[str, str], None] = {}
         """The (table, index) pairs that a run may read, as an ordered set."""
+        self.computed: dict[int, Callable[[Node, Scope], Evaluate]] = {}
+        """Returns the compiled expression of a source that a rewrite shares, by the expression's id."""
+        self._meter: Lead | None = None
+
+    def aside(self, meter: Lead) -> SourcePlanner:
+        """A planner for further reads, which has its own steps, and passes each table to `meter`."""
+        found = copy(self)
+        found.steps, found._readings, found._meter = Steps(), {}, meter
+        return found
 
     def ordered_source(
         self,
@@ -184,14 +202,15 @@ class SourcePlanner:
         needs: Needs | None = None,
         first: object = None,
         ends: Ends | None = None,
+        leads: tuple[Lead, ...] = (),
     ) -> tuple[Found, Scope]:
         """Plan a FROM clause. Return the plan and the scope after FROM.
 
         `where` are conditions that all rows must finally meet. They are used to find rows; the caller must
         still evaluate them. Rows are sorted if an index allows it. `is_fixed`: the first source stays the
-        outer one.
+        outer one. With `leads`, each table's part of a row ends with its key.
         """
-        node = self.keyed(node, scope) if self.dialect.refuses_wrong_types else node
+        node = self.keyed(node, scope) if self.dialect.refuses_wrong_types or leads else node
         chain = chain_of(node)
         if is_fixed or chain is None or not (chain.leader is not None or _are_tables(chain.sources, scope)):
             if isinstance(node, Join) and reads_working_table(node):
@@ -199,7 +218,7 @@ class SourcePlanner:
             inner = bound(node, scope)
             conditions = tuple([Condition(each, inner) for each in where])
             found = self._plan_source(
-                node, scope, inner, Wishes(conditions, order, may_stop, ends=ends or Ends())
+                node, scope, inner, Wishes(conditions, order, may_stop, ends=ends or Ends(), leads=leads)
             )
             return self._counted(found, node), inner
         places = self._order(chain, scope, where, order, may_stop=may_stop)
@@ -212,6 +231,7 @@ class SourcePlanner:
             needs=needs or Needs(),
             first=first,
             ends=ends or Ends(),
+            leads=leads,
         )
         joined = chain.joined(places)
         found = self._counted(self._plan_source(joined, scope, inner, wishes), joined)
@@ -294,6 +314,8 @@ class SourcePlanner:
         if isinstance(node, Join):
             return self._join(node, scope, inner, wishes)
         found = self._source(node, scope, inner, wishes)
+        for lead in wishes.leads:
+            found = lead(found, node, scope, inner, wishes)
         is_first_inside = len(scope.levels) > 1 and not scope.levels[0]
         return self._matching_outer_row(found, node, scope, inner, wishes) if is_first_inside else found
 
@@ -325,13 +347,15 @@ class SourcePlanner:
             self.compiler.sources[node.at, scope.width] = Ranged(
                 lambda row: row[0].tables[table], frozenset()
             )
-            return self._table(node, table, scope, inner, wishes)
+            found = self._table(node, table, scope, inner, wishes)
+            return found if self._meter is None else self._meter(found, node, scope, inner, wishes)
         around = scope.for_source(node)
         if is_recursion(node) and scope.width == 1 and not node.unpivot:  # It is read only once.
             values = self._streamed(node.expression, around)
             rows = _binding(node, lambda row: ((each, MISSING, MISSING) for each in values(row)))
             return Found(rows, frozenset())
-        value, uses = self.compiler.tracked(node.expression, around, self.compiler.collection)
+        compile_ = self.computed.get(id(node.expression), self.compiler.collection)
+        value, uses = self.compiler.tracked(node.expression, around, compile_)
         range_over = _unpivoted if node.unpivot else _ranged
         slots = frozenset(slot for slot in uses.possible if slot < scope.width)
         self.compiler.sources[node.at, scope.width] = Ranged(value, slots)
@@ -409,6 +433,8 @@ class SourcePlanner:
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
         planned = Found(rows, access.slots, access.is_ordered, not found, totals, in_order=choices.in_order)
+        if past is None or not past.is_history:
+            planned = planned._replace(access=access)
         if past is None and totals is None:
             return planned._replace(entry_count=self._entry_count(table, access, terms, inner, wishes))
         if past is not None and past.is_history and access.fields:
