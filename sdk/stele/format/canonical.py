@@ -142,7 +142,7 @@ def canonicalize(value: object) -> bytes:
 
     It may contain dict, list, tuple, str, int, float, bool and None. Raises CanonicalError.
     """
-    if type(value) is dict and _is_plain(value, 1):
+    if (type(value) is dict or type(value) is list) and _is_plain(value, 1):
         try:
             return _fast_encode(value)
         except UnicodeEncodeError:  # A lone surrogate. The reference path reports where.
