@@ -51,7 +51,7 @@ def test_a_build_does_not_wait_for_the_next_round_of_upkeep(tmp_path, monkeypatc
         monkeypatch.setattr(f"node.limits.{name}", 3_600.0)
     with ServedNode(tmp_path) as node, BlockingClient(node.url) as client:
         books = client.ledger(node.ledger("books", "t"))
-        fill(books, *range(ROWS))
+        fill(books, *range(3_000))
         if in_transaction:
             books.transact(lambda transaction: transaction.query("CREATE INDEX by_n ON t (n)"))
         else:
