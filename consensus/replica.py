@@ -298,6 +298,11 @@ class Replica:
         """
         return self._commit(lambda core, future: core.propose(payload, future))
 
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether a read of the local state machine is linearizable now, without `read_barrier`."""
+        return self.is_leader and self._started().reads.is_confirmed()
+
     async def read_barrier(self) -> None:
         """Waits until a read of the local state machine is linearizable.
 

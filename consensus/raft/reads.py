@@ -63,6 +63,19 @@ class Reads:
             raise ReadFailed("too many reads wait for the leader to confirm itself")
         self._next.append(completion)
 
+    def is_confirmed(self) -> bool:
+        """Whether a read is linearizable now, without a round.
+
+        That is so on a leader that has applied all commits, and has a lease or is the only voter.
+        """
+        state = self._state
+        if not state.leads or state.last_applied != state.commit_index or not state.committed_in_term:
+            return False
+        return self._has_lease() or state.membership.has_quorum({state.node_id})
+
+    def _has_lease(self) -> bool:
+        return self._leases and self._state.clock() < self._lease_until
+
     def advance(self) -> None:
         """Advances the pending reads, and renews the lease.
 
@@ -74,7 +87,7 @@ class Reads:
         state, now = self._state, self._state.clock()
         if not state.committed_in_term:
             return
-        if self._leases and now < self._lease_until and state.last_applied == state.commit_index:
+        if self._has_lease() and state.last_applied == state.commit_index:
             passing, self._next = self._next, []
             _pass(passing)
         for _ in range(2):  # Without followers a round is confirmed as soon as it begins.

@@ -35,6 +35,9 @@ class Reader(Protocol):
     @property
     def leader_id(self) -> str | None: ...
 
+    @property
+    def is_confirmed(self) -> bool: ...
+
     async def read_barrier(self) -> None: ...
 
 
@@ -46,9 +49,16 @@ class Reads:
         self._store = store
         self._machine = machine
         self._slicing = asyncio.Lock()
+        self._slices = 0
+        """How many slices hold `_slicing`, or wait for it."""
         self._waiting: list[asyncio.Future[None]] = []
         """A future for each strong read that will share the next confirmation of leadership (`_confirm`)."""
         self._confirming: set[asyncio.Task[None]] = set()
+
+    @property
+    def is_slicing(self) -> bool:
+        """Whether a new slice would have to wait."""
+        return self._slices > 0
 
     @asynccontextmanager
     async def slice(self) -> AsyncIterator[None]:
@@ -59,21 +69,30 @@ class Reads:
         enough: a write needs several, and libuv accepts one connection in each. Raises Overloaded when the
         slice does not come in time.
         """
+        self._slices += 1
         try:
-            async with asyncio.timeout(limits.READ_TIMEOUT_S):
-                await self._slicing.acquire()
-        except TimeoutError as error:
-            raise Overloaded("too many pages were requested at once") from error
+            await (self._slicing.acquire() if self._slices == 1 else self._wait_for_slice())
+        except BaseException:
+            self._slices -= 1
+            raise
         begun_s = time.perf_counter()
         try:
             yield
         finally:
             self._release_after(1 + int((time.perf_counter() - begun_s) * 1000))
 
+    async def _wait_for_slice(self) -> None:
+        try:
+            async with asyncio.timeout(limits.READ_TIMEOUT_S):
+                await self._slicing.acquire()
+        except TimeoutError as error:
+            raise Overloaded("too many pages were requested at once") from error
+
     def _release_after(self, rounds: int) -> None:
         if rounds:
             asyncio.get_running_loop().call_soon(self._release_after, rounds - 1)
         else:
+            self._slices -= 1
             self._slicing.release()
 
     async def strong(self) -> None:
@@ -81,6 +100,8 @@ class Reads:
 
         All waiting reads share one confirmation round. Raises NotLeader or ReadFailed.
         """
+        if self._reader.is_confirmed:
+            return
         if not self._reader.is_leader:
             raise NotLeader(self._reader.leader_id)
         if not self._waiting:

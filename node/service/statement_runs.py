@@ -70,7 +70,8 @@ async def _in_node(attempt: Attempt, reads: StatementReads) -> Answer | Refusal 
         try:
             if attempt.is_by_key:
                 return attempt.run()
-            reads.pin()
+            if turns.is_slicing:
+                reads.pin()
             async with turns.slice():
                 return attempt.run()
         except MustWait as needed:

@@ -107,10 +107,22 @@ def leading(path: Path) -> Bench:
 
 
 def passes_at_once(bench: Bench) -> bool:
-    outcome = Outcome()
+    outcome, is_confirmed = Outcome(), bench.core.reads.is_confirmed()
     bench.core.reads.add(outcome)
     bench.ready()
+    assert outcome.told == is_confirmed
     return outcome.told
+
+
+def test_a_sole_voter_is_confirmed_once_it_has_applied_an_entry_of_its_term(tmp_path: Path) -> None:
+    bench = Bench(tmp_path, size=1)
+    assert not bench.core.reads.is_confirmed()
+    while not (bench.state.leads and bench.state.committed_in_term):
+        assert not bench.core.reads.is_confirmed()
+        bench.wait(TIMING.election_s_min)
+    assert passes_at_once(bench)
+    bench.state.last_applied -= 1
+    assert not bench.core.reads.is_confirmed()
 
 
 def test_a_lease_lasts_from_the_start_of_the_round_that_was_answered(tmp_path: Path) -> None:

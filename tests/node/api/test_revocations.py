@@ -270,6 +270,7 @@ def test_a_new_leader_first_applies_the_revocations_of_its_predecessor(
         await read_barrier(replica)
 
     monkeypatch.setattr(Replica, "is_new_leader", property(lambda _: bool(unapplied)))
+    monkeypatch.setattr(Replica, "is_confirmed", False)
     monkeypatch.setattr(Replica, "read_barrier", catch_up)
     if is_driver:
         with pytest.raises(ClientError, match="UnrecognizedClientException"):

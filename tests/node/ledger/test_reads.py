@@ -30,10 +30,30 @@ async def test_much_goes_in_between_two_long_pieces_of_work() -> None:
     await asyncio.gather(*pages)
 
 
+@pytest.mark.virtual_time
+async def test_a_slice_waits_only_while_another_has_or_awaits_its_turn():
+    reads = Reads(None, None, None)
+
+    async def read_page():
+        async with reads.slice():
+            pass
+
+    with pytest.raises(StopIteration):
+        read_page().send(None)
+    cancelled, waiting = [asyncio.create_task(read_page()) for _ in range(2)]
+    await asyncio.sleep(0)
+    cancelled.cancel()
+    while not waiting.done():
+        assert reads.is_slicing
+        await asyncio.sleep(0)
+    await asyncio.sleep(1)
+    assert not reads.is_slicing
+
+
 class Leader:
     """A replica whose read barriers the test completes."""
 
-    is_leader = True
+    is_leader, is_confirmed = True, False
 
     def __init__(self):
         self.barriers = asyncio.Queue()
@@ -42,6 +62,13 @@ class Leader:
         barrier = asyncio.get_running_loop().create_future()
         self.barriers.put_nowait(barrier)
         await barrier
+
+
+def test_a_confirmed_leader_needs_no_barrier():
+    leader = Leader()
+    leader.is_confirmed = True
+    with pytest.raises(StopIteration):
+        Reads(leader, None, None).strong().send(None)
 
 
 @pytest.mark.virtual_time
