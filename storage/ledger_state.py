@@ -217,6 +217,8 @@ class LedgerState:
     """Dropped indexes that this node has not cleared from its files, each as (table, index) in numbers."""
     declarations: dict[int, tuple[int, Declarations]] = field(default_factory=dict, compare=False)
     """A cache for `declarations_of`: by table number, the next block to read and what was read so far."""
+    unerased: set[int] = field(default_factory=set, compare=False)
+    """A cache: the numbers of tables that are known to have no erased contents."""
     deleted: bool = False
     """Whether the ledger was deleted. Readers that still hold this state find no rows."""
     last_transaction_key: bytes = field(default=keys.BEHIND_ALL, compare=False)

@@ -23,7 +23,7 @@ _STEPPED_SIZE_BYTES_MAX = 16 << 10
 """Stepping over older revisions is cheaper than a seek, up to this estimated size and `_STEPS_MAX` rows."""
 
 _BACKWARD_COST_ROWS = 4
-"""The cost of one step backwards, which needs two seeks, measured in rows of a forward scan."""
+"""The cost of one document backwards, which may need two seeks, measured in rows of a forward scan."""
 
 _SUFFIX = keys.REVISION_SUFFIX_SIZE_BYTES
 _HEAD = rows.REVISION_HEAD_SIZE_BYTES
@@ -196,16 +196,23 @@ def live_documents_backwards(
     newest_place, stored = keys.revision_suffix(seq, LEAF_MAX), disk.frozen()
     found: list[_T] = []
     size_bytes, skipped, read_bytes_left = 0, 0, 2 * limits.SCAN_SIZE_BYTES_MAX
+    walk = stored.scan_backwards(start, end)
+    following = next(walk, None)
     for _ in range(0, limits.SCAN_ROWS_MAX, _BACKWARD_COST_ROWS):
-        oldest = stored.last(start, end)
-        if oldest is None:
+        if (oldest := following) is None:
             return Sifted(found, None, skipped)
-        end = oldest[0][:-_SUFFIX]
+        end, following = oldest[0][:-_SUFFIX], next(walk, None)
         key, shown = end[len(base) : -1].decode(), None
+        must_seek = following is not None and following[0].startswith(end)  # It has several revisions.
         if len(key) > within.length_max:
-            end = base + _behind(key[: within.length_max])
-        elif len(key) >= within.length_min:
+            end, must_seek = base + _behind(key[: within.length_max]), True
+        elif len(key) >= within.length_min and must_seek:
             shown = next(stored.scan(end + newest_place, keys.end_of(end)), None)
+        elif len(key) >= within.length_min and oldest[0] >= end + newest_place:
+            shown = oldest
+        if must_seek:
+            walk = stored.scan_backwards(start, end)
+            following = next(walk, None)
         if shown is None or not rows.is_live(shown[1]):
             skipped += 1
         else:

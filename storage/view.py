@@ -42,7 +42,7 @@ from storage.index.reading import (
 from storage.index.removed_entries import departures_of
 from storage.index.survey import Survey
 from storage.index.totals import total_as_of
-from storage.journal.erased_counts import erased_count
+from storage.journal.erased_counts import erased_count, has_erased
 from storage.key_survey import KeySurvey
 from storage.ledger_state import (
     CATALOGUE_NUMBER,
@@ -332,8 +332,11 @@ class View:
         With `since`, counts the erased puts that were current at any time from that block to the view's.
         `table` is a name or an id. Raises `TableUnknown`.
         """
-        since_seq = self.seq if since is None else since
-        return erased_count(self._disk, self._state.number, self._of_id(table).number, since_seq, self.seq)
+        state, number = self._state, self._of_id(table).number
+        if number in state.unerased or not has_erased(self._disk, state.number, number):
+            state.unerased.add(number)
+            return 0
+        return erased_count(self._disk, state.number, number, self.seq if since is None else since, self.seq)
 
     def successor(self, table: str, key: str, end_seq: int) -> Revision | None:
         """The revision right after the one that the view shows, in block `end_seq` at the latest.

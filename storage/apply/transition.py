@@ -102,6 +102,7 @@ class Transition:
     def erased(self, state: LedgerState) -> ErasedTally:
         """This step's additions to the ledger's counts of erased contents."""
         if state.number not in self._erased:
+            state.unerased.clear()
             self._erased[state.number] = ErasedTally(state.number)
         return self._erased[state.number]
 

@@ -50,9 +50,14 @@ def erased_count(disk: Rows, ledger: int, table: int, since_seq: int, until_seq:
     return spans[until_seq].begun - spans[min(since_seq, until_seq)].ended
 
 
+def has_erased(disk: Rows, ledger: int, table: int) -> bool:
+    """Whether any put of a table was erased."""
+    return disk.get(keys.erased_counts(ledger, table, _LEVELS, 0)) is not None
+
+
 def erased_sides(disk: Rows, ledger: int, table: int, first_seq: int, last_seq: int) -> int:
     """Count the erased contents among the before and after images of the changes in a range of blocks."""
-    if disk.get(keys.erased_counts(ledger, table, _LEVELS, 0)) is None or first_seq > last_seq:
+    if not has_erased(disk, ledger, table) or first_seq > last_seq:
         return 0
     before, after = (_up_to(disk, ledger, table, seq) for seq in (first_seq - 1, last_seq))
     return after.begun - before.begun + after.ended - before.ended

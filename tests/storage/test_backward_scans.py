@@ -40,13 +40,16 @@ def test_pages_reverse_a_scan_as_of_each_block(
 
 def test_a_page_steps_over_its_own_documents_only(driver: Driver, monkeypatch: pytest.MonkeyPatch) -> None:
     driver.apply(driver.transact(*(driver.put("cars", f"k{number:03}", {}) for number in range(500))))
-    steps, last = [], FrozenRows.last
+    seeks, steps, backwards = [], [], FrozenRows.scan_backwards
 
-    def counted(rows: FrozenRows, start: bytes, end: bytes) -> tuple[bytes, bytes] | None:
-        steps.append(end)
-        return last(rows, start, end)
+    def counted(rows, start, end):
+        seeks.append(end)
+        for row in backwards(rows, start, end):
+            steps.append(row)
+            yield row
 
-    monkeypatch.setattr(FrozenRows, "last", counted)
+    monkeypatch.setattr(FrozenRows, "scan_backwards", counted)
+    monkeypatch.setattr(FrozenRows, "scan", None)
     page = driver.store.view(LEDGER).scan_backwards("cars", "", "k400", 3, 1_000)
     assert [row.key for row in page.revisions] == ["k399", "k398", "k397"]
-    assert len(steps) == 4
+    assert (len(seeks), len(steps)) == (1, 5)

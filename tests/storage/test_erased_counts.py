@@ -1,6 +1,7 @@
 """The counts of erased contents equal those of the revisions, as of every block."""
 
 import random
+from unittest.mock import patch
 
 import pytest
 
@@ -49,6 +50,16 @@ def test_counts_follow_the_revisions(tmp_path, seed):
             assert view.erased("t", since) == erased(view.revisions("t", since, limit=1000).revisions)
     driver.store.close()
     assert fsck.check(driver.path).findings == []
+
+
+def test_a_table_without_erasures_is_counted_from_memory_until_its_first(driver):
+    driver.one(driver.transact(driver.put("cars", "a", {})))
+    view = driver.store.view(LEDGER)
+    assert view.erased("cars") == 0
+    with patch.object(driver.store.engine, "get", side_effect=AssertionError):
+        assert driver.store.view(LEDGER).erased("cars") == 0
+    driver.one(Erase(LEDGER, "cars", "a", None, "asked", driver.random_bytes(16), driver.tick(), "ann"))
+    assert view.erased("cars") == 1
 
 
 @pytest.mark.parametrize("was_interrupted", [False, True])

@@ -89,8 +89,11 @@ def integer_ranges(least: int, most: int, shapes: KeyShapes | None) -> list[KeyR
     They are narrowed to the keys in `shapes`.
     """
     found = []
-    for length in range(signed_length(str(least)), signed_length(str(most)) + 1):
-        bounds = _all_of(length) if shapes is None else sorted(map(int, shapes.integers.get(length, ())))
+    lengths = range(signed_length(str(least)), signed_length(str(most)) + 1)
+    for length in (
+        lengths if shapes is None else sorted([each for each in shapes.integers if each in lengths])
+    ):
+        bounds = _all_of(length) if shapes is None else sorted(map(int, shapes.integers[length]))
         for first, last in zip(bounds[::2], bounds[1::2], strict=True):
             if first <= most and last >= least and least <= most:
                 low, high = sorted([str(max(first, least)), str(min(last, most))])
