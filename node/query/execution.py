@@ -374,6 +374,8 @@ def _observed(readings: Sequence[Reading], readers: Tables) -> list[Observed]:
         used = each.totals or each.access.index
         index = None if used is None else used.name
         found.append(observed(each, index, readers.documents_read[each.table, index]))
+        for name in {other.index.name for other in each.others if other.index}:  # These are not unused.
+            found.append(replace(observed(each, name, readers.documents_read[each.table, name]), missing=()))
     return found
 
 

@@ -16,7 +16,7 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from stele.query.errors import EvaluationFailed
-from stele.query.execute.run import Documents, Row, Rows, Table
+from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table
 from stele.query.plan.access_path import Access
 from stele.query.plan.index_reading import IndexedTable
 from stele.query.plan.rewrites.counted_choice import UNCOUNTED_DOCUMENTS, CountedChoice
@@ -88,19 +88,26 @@ class OrderedReading:
     access: Access
     competing: CountedChoice | None
 
-    def first_rows(self, rows: Rows, limit: Callable[[Row], int | None]) -> Rows:
-        """Reduce the filtered `rows` to the first `limit` in each order and their ties, if that is cheap."""
+    def first_rows(
+        self, rows: Rows, limit: Callable[[Row], int | None], identity: Evaluate | None = None
+    ) -> Rows:
+        """Reduce the filtered `rows` to the first `limit` in each order and their ties, if that is cheap.
+
+        For DISTINCT, rows with the same `identity` count as one.
+        """
 
         def first(row: Row) -> Iterator[Row]:
             run: _Run = row[0].built.setdefault(self, _Run())
             run.reads, run.wanted_rows = run.reads + 1, limit(row) or 0
-            found = list[Row]()
+            found, distinct = list[Row](), set[object]()
             try:
                 for path in self.paths:
                     run.path, run.found_rows = path, 0
                     for each in rows(row):
                         found.append(each)
-                        run.found_rows += 1
+                        if identity is not None:
+                            distinct.add(identity(each))
+                        run.found_rows = len(distinct) or run.found_rows + 1
             except (GiveUp, EvaluationFailed):  # The access path may meet another error first.
                 found, run.path = [], None
                 yield from rows(row)

@@ -10,6 +10,7 @@ from itertools import islice
 from stele.query.bind import clauses, overloads
 from stele.query.bind.binder import Binder, Role
 from stele.query.bind.clauses import result_names, uses_let, with_column_name
+from stele.query.bind.dialect import Rewrite
 from stele.query.bind.scope import Scope, Variable, normal
 from stele.query.errors import QueryInvalid
 from stele.query.execute.columns import excluding, output
@@ -252,7 +253,8 @@ class QueryPlanner:
             rows = rows if first_revisions is None else first_revisions.instead_of(rows, where)
         if in_order is not None:
             wanted = None if is_grouped else self._bounds(node, scope)
-            rows = in_order.first_rows(rows, lambda row: 1 if wanted is None else wanted(row)[1])
+            identity = self._identity(node, inner) if node.distinct and not is_grouped else None
+            rows = in_order.first_rows(rows, lambda row: 1 if wanted is None else wanted(row)[1], identity)
         if filters_first:
             rows = _completed(rows, scope.width)
         unchecked = rows
@@ -320,7 +322,7 @@ class QueryPlanner:
             directions = dict.fromkeys(each.function == "MAX" for each in found)
             sorts = tuple([Sort(argument, each, is_implied=True) for each in directions])
             return Ends(sorts, (), is_harmless((node.source, node.where), self.binder))
-        if not order or node.limit is None or node.distinct or node.having is not None:
+        if not order or node.limit is None or node.having is not None:
             return None
         if has_query(node.limit) or (node.offset is not None and has_query(node.offset)):
             return None
@@ -328,7 +330,14 @@ class QueryPlanner:
             [each.expression for each in node.columns] if isinstance(node.columns, tuple) else [node.columns]
         )
         computed = (*order, *[each for each in columns if not only_copies(OnlyValue(each))])
-        return Ends((order[0],), computed, is_harmless((node.source, node.where, computed), self.binder))
+        may_skip = is_harmless((node.source, node.where, computed), self.binder)
+        allows_distinct = may_skip and not node.exclude and Rewrite.INCREMENTAL_SORT in self.dialect.rewrites
+        return Ends((order[0],), computed, may_skip) if allows_distinct or not node.distinct else None
+
+    def _identity(self, node: Select, scope: Scope) -> Evaluate:
+        """Compile the key by which DISTINCT compares a row's result."""
+        value, key = output(self.compiler, node.columns, scope), self._row_key(node)
+        return lambda row: key(value(row))
 
     def _sorts_first(self, node: Select, order: Sequence[Sort]) -> bool:
         """Whether computing the columns can wait until after ORDER BY and LIMIT."""

@@ -222,6 +222,8 @@ class SourcePlanner:
             )
             return self._counted(found, node), inner
         places = self._order(chain, scope, where, order, may_stop=may_stop)
+        if ends and ends.may_skip and self._may_lead_by_first_sort(chain, places, scope, order):
+            places = self._order(chain, scope, where, (replace(order[0], nulls_first=None),), may_stop=True)
         inner = chain.scope(places, scope)
         on = chain.conditions_within(inner, scope)
         wishes = Wishes(
@@ -303,6 +305,19 @@ class SourcePlanner:
         # Each score compiles the conditions again, which would take exponential time with nested queries.
         simple = [each for each in where if not has_query(each)]
         return best_order(len(chain.sources), score, leader)
+
+    def _may_lead_by_first_sort(
+        self, chain: Chain, places: Sequence[int], scope: Scope, order: Sequence[Sort]
+    ) -> bool:
+        """Whether `order` has the primary key of the outer table, so that another table may lead."""
+        if len(places) == 1 or Rewrite.INCREMENTAL_SORT not in self.dialect.rewrites:
+            return False
+        source, inner = chain.sources[places[0]], chain.scope(places, scope)
+        table = table_of(source, scope) or ""
+        terms = self._terms(source, table, chain.own(places[0], inner))
+        paths = {field.names for each in order[1:] if (field := terms.field(each.expression, inner))}
+        key = self.binder.declarations.get(table, Declaration()).primary_key
+        return bool(key) and all((name,) in paths for name in key)
 
     def _counted(self, found: Found, node: Source | Join) -> Found:
         """Wrap a source to count rows read, a statistic for QLDB's clients. Joins are returned as is."""
