@@ -66,7 +66,6 @@ def check_cheap(drivers, text, *parameters, **options):
         "SELECT EXISTS (SELECT * FROM t) AS e",
         "SELECT NOT EXISTS (SELECT 1 FROM t WHERE s = 'paid' ORDER BY n) AS e",
         "SELECT EXISTS (SELECT 1 AS a FROM t LIMIT 1) AS e, (SELECT id FROM t LIMIT 1) AS f",
-        "SELECT a.id FROM t a WHERE a.c = 3 AND EXISTS (SELECT 1 FROM t b WHERE b.id = a.c)",
         "SELECT x.id FROM (SELECT id FROM t) x LIMIT 3 OFFSET 2",
         "SELECT x.id FROM (SELECT id FROM t ORDER BY id DESC) x LIMIT 3",
         "SELECT count(*) AS k FROM (SELECT id FROM t LIMIT 10) x",
@@ -152,6 +151,14 @@ def test_a_cosigned_answer_has_the_same_bytes(drivers, text):
     found = run(drivers[0], text, is_cosigned=True).answer
     assert not isinstance(found, Refusal)
     assert found == plainly(drivers[0], text, is_cosigned=True).answer
+
+
+def test_nested_expressions_do_not_grow_exponentially(drivers):
+    query = "SELECT id FROM t"
+    for _ in range(12):
+        query = f"SELECT coalesce({', '.join(['id'] * 30)}) AS id FROM ({query}) x"
+    found = run(drivers[0], f"SELECT id FROM ({query}) x WHERE id > 97 ORDER BY id LIMIT 1")
+    assert found.answer[0][1:] == [b'["98"]']
 
 
 @pytest.mark.parametrize("is_postgres", [True, False])

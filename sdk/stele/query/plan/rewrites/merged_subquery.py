@@ -20,7 +20,7 @@ from stele.query.bind.clauses import aggregates_of
 from stele.query.bind.scope import Scope
 from stele.query.plan.key_order import depends_on_order
 from stele.query.plan.rewrites.failures import is_harmless
-from stele.query.plan.rewrites.substitution import all_of, substituted, without_constants
+from stele.query.plan.rewrites.substitution import all_of, stays_small, substituted, without_constants
 from stele.query.plan.sources import SourcePlanner
 from stele.query.plan.used_fields import only_reads
 from stele.query.syntax.tree import (
@@ -39,7 +39,7 @@ from stele.query.syntax.tree import (
 )
 
 MERGES_MAX = 16
-"""Each merge copies the query, and may multiply the size of its expressions."""
+"""Each merge copies the query."""
 
 
 def merged_subqueries(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
@@ -83,6 +83,8 @@ def _merged(
     else:
         affected = replace(inner, where=None) if is_alone and node.where is None else node.source
     if not is_harmless(affected, planner.binder) or not _is_separable(node, source, inner, scope):
+        return None
+    if not stays_small(node, inner):
         return None
     joined, where = _spliced(node.source, source, inner)
     found: Select = substituted(replace(node, source=joined), source, inner)

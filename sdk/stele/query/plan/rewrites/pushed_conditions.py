@@ -18,7 +18,7 @@ from dataclasses import replace
 from stele.query.bind.clauses import aggregates_of
 from stele.query.bind.scope import Scope
 from stele.query.plan.rewrites.failures import is_harmless
-from stele.query.plan.rewrites.substitution import all_of, reads_only, substituted
+from stele.query.plan.rewrites.substitution import all_of, reads_only, stays_small, substituted
 from stele.query.plan.sources import SourcePlanner
 from stele.query.syntax.tree import (
     Aggregate,
@@ -65,7 +65,8 @@ def _entered(node: Source | Join, terms: Sequence[Node]) -> tuple[Source | Join,
     """FROM with the conditions inside its subqueries, and those conditions that need no further test."""
     if isinstance(node, Source):
         own = [each for each in terms if reads_only(each, node)]
-        query = _filtered(node.expression, own, node) if own else None
+        may_enter = own and stays_small(tuple(own), node.expression)
+        query = _filtered(node.expression, own, node) if may_enter else None
         return (node, []) if query is None else (replace(node, expression=query), own)
     if node.kind not in ("inner", "left"):
         return node, []

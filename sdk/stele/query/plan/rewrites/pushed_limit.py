@@ -16,7 +16,7 @@ from stele.query.bind.clauses import aggregates_of
 from stele.query.bind.scope import Scope
 from stele.query.execute.sorting import ROWS_MAX
 from stele.query.plan.rewrites.failures import is_harmless
-from stele.query.plan.rewrites.substitution import reads_only, substituted, without_constants
+from stele.query.plan.rewrites.substitution import reads_only, stays_small, substituted, without_constants
 from stele.query.plan.sources import SourcePlanner
 from stele.query.syntax.tree import Call, Node, Select, SetOperation, Sort, Source, has_query
 from stele.query.values.model import Value
@@ -31,7 +31,7 @@ def pushed_limit(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
     if not keeps_rows or aggregates_of(node) or has_query((node.limit, node.offset)):
         return node
     is_movable = all(planner.dialect.has_resolved_names and reads_only(each, source) for each in node.order)
-    if not is_movable or not is_harmless(node, planner.binder):
+    if not (is_movable and stays_small(node.order, source.expression) and is_harmless(node, planner.binder)):
         return node
     bounds = (node.limit,) if node.offset is None else (node.limit, node.offset)
     query = _limited(source.expression, Call.of(_END, bounds), node.order, source)

@@ -20,7 +20,28 @@ from stele.query.syntax.tree import (
     has_query,
     name_of,
     names_in,
+    outermost,
+    parts_of,
 )
+
+
+NODES_MAX = 10_000
+"""The size to which expressions may grow. Through nested subqueries, they could grow exponentially."""
+
+
+def stays_small(expressions: object, query: Node) -> bool:
+    """Whether `expressions` have at most NODES_MAX nodes after entering each part of a query."""
+    columns = [each.columns for each in outermost(query, Select) if isinstance(each.columns, tuple)]
+    return _size(expressions) * sum(max(map(_size, each)) for each in columns) <= NODES_MAX
+
+
+def _size(node: object) -> int:
+    size, rest = 0, [node.expression if isinstance(node, Column) else node]
+    while rest and size <= NODES_MAX:
+        for each in outermost(rest.pop(), Node):
+            size += 1
+            rest += () if isinstance(each, Path | Literal_) else parts_of(each)
+    return size
 
 
 def substituted(node: Any, source: Source, query: Select) -> Any:
