@@ -144,6 +144,7 @@ def test_no_rewrite_changes_rows_or_errors(drivers, text):
 @pytest.mark.parametrize(
     "text",
     [
+        "SELECT * FROM (SELECT id FROM t WHERE c = 3 ORDER BY id DESC) x",
         "SELECT * FROM (SELECT id FROM t WHERE c = 3 FOR UPDATE) x",
     ],
 )

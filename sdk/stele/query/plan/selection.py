@@ -156,7 +156,8 @@ class QueryPlanner:
         if self._former:
             return self._with_former_indexes(node, scope)
         if isinstance(node, Select):
-            return self._select(rewritten(node, scope, self.sources), scope)
+            # A cosigned answer is sorted unless it has an order, so only the written query may decide that.
+            return Query(self._select(rewritten(node, scope, self.sources), scope).values, bool(node.order))
         if node.recursion is not None:
             return self._recursion(node, node.recursion, scope)
         return self._set_operation(node, scope)

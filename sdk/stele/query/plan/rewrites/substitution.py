@@ -24,7 +24,6 @@ from stele.query.syntax.tree import (
     parts_of,
 )
 
-
 NODES_MAX = 10_000
 """The size to which expressions may grow. Through nested subqueries, they could grow exponentially."""
 
