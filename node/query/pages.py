@@ -8,7 +8,7 @@ import msgspec
 
 from stele.format.limits import INTEGER_MAX
 from stele.query.plan.journal import Walk
-from stele.query.plan.past import History, JournalRange, Past, Snapshot
+from stele.query.plan.past import History, JournalRange, Past, Period, Snapshot
 from stele.query.values.indexed import Contents
 from stele.query.values.key_ranges import KeyRange, KeyShapes
 from stele.query.values.needles import Needle
@@ -63,6 +63,8 @@ class Scan(_Read, frozen=True):
     """
     needle: Needle | None = None
     """The scan may skip documents that do not match. They count as read."""
+    period: Period | None = None
+    """A history may skip the revisions outside this period."""
 
 
 class Between(_Read, frozen=True):

@@ -236,7 +236,7 @@ class Tables(dict[str | Past, Documents]):
                 found.revisions, found.keys = reader.revisions, reader
             if not self._keeps_pages:
                 reader.expect(INDEX_FIRST_PAGE_ROWS)
-                found.expect = reader.expect
+                found.expect, found.in_period = reader.expect, reader.in_period
                 found.count_up_to = indexes.count_up_to if wanted.past is None else None
                 # A search by bytes would miss initial values.
                 found.containing = reader.containing if self._prefers_speed and link is self._link else None

@@ -34,7 +34,7 @@ from stele.format.limits import DOCUMENT_KEY_SIZE_BYTES_MAX
 from stele.format.names import check_document_key
 from stele.query.plan.index_entries import entries_in
 from stele.query.plan.index_reading import RevisionWalk
-from stele.query.plan.past import History, Snapshot
+from stele.query.plan.past import History, Period, Snapshot
 from stele.query.syntax.tree import Name
 from stele.query.values import ranges
 from stele.query.values.documents import read_page
@@ -174,6 +174,9 @@ class TableReader(Pager):
 
     def containing(self, needle: Needle) -> Iterator[_Pair]:
         return self._documents([replace(self._wanted, needle=needle)])
+
+    def in_period(self, period: Period) -> Iterator[_Pair]:
+        return self._documents([replace(self._wanted, period=period)])
 
     def shapes(self, *, is_needed: bool) -> KeyShapes | None:
         past = self._wanted.past if isinstance(self._wanted.past, Snapshot) else None

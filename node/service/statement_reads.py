@@ -71,6 +71,7 @@ from node.service.stored_pages import (
     with_field,
 )
 from node.service.views import Views, check_complete
+from node.service.written_revisions import Written, written_in
 from stele.format.index_keys import Range
 from stele.format.names import is_table_id, make_table_id, table_name
 from stele.query.plan.past import (
@@ -80,6 +81,7 @@ from stele.query.plan.past import (
     JournalRange,
     Moment,
     Past,
+    Period,
     Snapshot,
 )
 from stele.query.syntax.declarations import definitions_of
@@ -142,6 +144,7 @@ class StatementReads:
     _notes: ReadNotes | None = field(default=None, init=False)
     _statement: str = field(default="", init=False)
     _indexes: HeldIndexes = field(default_factory=dict, init=False)
+    _written: dict[tuple[History, Period], Written] = field(default_factory=dict, init=False)
     _former: dict[Moment, View] = field(default_factory=dict, init=False)
     """Cached views of the past, by moment. Each view keeps its indexes readable."""
     _texts: dict[int, RevisionTexts] = field(default_factory=dict, init=False)
@@ -175,6 +178,7 @@ class StatementReads:
         finally:
             self.view.release_indexes()
             self._former.clear()
+            self._written.clear()
             self._subtotals.clear()
             self._addends = None
 
@@ -592,12 +596,21 @@ class StatementReads:
         except TableUnknown:
             self.view.check_table(table)
             return Page([], None)  # It was created after `end`.
-        since = await self._since(past)
+        since, written = await self._since(past), None
+        if isinstance(wanted, Scan) and wanted.period is not None:
+            if (past, wanted.period) not in self._written:
+                self._written[past, wanted.period] = await written_in(
+                    self.views, view, table, wanted.period, since
+                )
+            written = self._written[past, wanted.period]
         async with self.views.reads.slice():
             if isinstance(wanted, ByVersions):
                 revisions, behind = page_of_versions(view, table, wanted, since, _revisions_at_once(wanted))
             elif isinstance(wanted, ByKey) and wanted.version is not None:
                 revisions, behind = view.history(table, wanted.key, wanted.version + 1, 1), None
+            elif written is not None:
+                revisions, after = written.page(since, _place(wanted.after), _revisions_at_once(wanted))
+                behind = None if after is None else history_after(*after)
             else:
                 revisions, after = view.revisions(
                     table,

@@ -4,6 +4,7 @@ import gzip
 import sys
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
+from unittest.mock import patch
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -11,6 +12,7 @@ import pytest
 import xlsxwriter
 
 from stele.load import InputError, LoadOptions, Records, UsageError
+from stele.load.xlsx_file import Sheet
 from stele.rules.declaration import field_text
 from tests.load.files import AMOUNTS, amounts, first_line, loaded, refusal, saved
 
@@ -36,6 +38,13 @@ def workbook(tmp_path, *sheets):
 
 def proposed(path, **flags):
     return Records(path, LoadOptions(**flags), warn=lambda _: None).propose()
+
+
+def test_empty_rows_above_a_stray_cell_are_not_converted(tmp_path):
+    path = workbook(tmp_path, [["a", "b"], [1, 2], *[[]] * 500, [None, 3]])
+    with patch.object(Sheet, "_text", autospec=True, side_effect=Sheet._text) as text:
+        assert loaded(path)[0] == [{"a": 1, "b": 2}, {"b": 3}]
+    assert text.call_count < 50
 
 
 def test_parquet_keeps_its_types(tmp_path):

@@ -63,13 +63,8 @@ class Sheet:
         self._fill_merged()
         self._long: dict[int, Place] = {}
         """For each column, its first number with more digits than a spreadsheet keeps."""
-        self._left = min(
-            (
-                next((n for n, each in enumerate(row) if each != ""), len(row))
-                for row in filter(_has_cells, values[above:])
-            ),
-            default=0,
-        )
+        rows = filter(_has_cells, values[above:])
+        self._left = min((next(n for n, each in enumerate(row) if each != "") for row in rows), default=0)
         self._kinds: defaultdict[int, defaultdict[type, list[int]]] = defaultdict(lambda: defaultdict(list))
         """The types in each column, with the lines of their cells."""
         self._typed_in: defaultdict[int, Marks] = defaultdict(Marks)

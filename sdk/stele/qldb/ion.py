@@ -126,10 +126,8 @@ def checked_depth(text: str, levels_around: int = 0) -> str:
     """Return Ion text that is not nested more deeply than binary Ion may be. Raises InvalidIon."""
     if levels_around + sum(map(text.count, "{[(")) > ION_DEPTH_MAX:
         brackets = re.findall(rb"[][{}()]", _TOKEN.sub(b"", text.encode()))
-        if (
-            max(accumulate((1 if each in b"{[(" else -1 for each in brackets), initial=levels_around))
-            > ION_DEPTH_MAX
-        ):
+        steps = (1 if each in b"{[(" else -1 for each in brackets)
+        if max(accumulate(steps, initial=levels_around)) > ION_DEPTH_MAX:
             raise InvalidIon(f"more than {ION_DEPTH_MAX} values inside each other")
     return text
 

@@ -14,6 +14,7 @@ from msgspec import structs
 from stele.format import index_keys
 from stele.query.execute.run import Documents, Row, Run, Table
 from stele.query.plan.access_path import Access, Ordered
+from stele.query.plan.past import Period
 from stele.query.plan.terms import KEY, Steps, is_quoted
 from stele.query.syntax.schema import path_of
 from stele.query.values import ranges
@@ -95,6 +96,8 @@ class IndexedTable(Table):
     """Estimates the entries in ranges of an index, up to a cap. This is no read. Returns None if unknown."""
     revisions: Callable[[RevisionWalk], Documents | None] | None = None
     """Reads a part of a history. Returns None if the whole history must be read."""
+    in_period: Callable[[Period], Documents] | None = None
+    """Scans a history, but may skip revisions outside a period."""
     keys: Keys | None = None
     containing: Callable[[Needle], Documents] | None = None
     """Scans the table, but may skip documents that do not contain a string."""

@@ -85,21 +85,22 @@ def integer_bounds(
     Unless `declared` is "number", a comparison with a numeric string sets no bound.
     """
     field = IndexField(declared, lambda is_needed: Contents())
-    spans = ranges.intersection(_spans(terms, path, field, NUMBER, row), [ranges.like_type(0)])
+    spans = ranges.intersection(allowed_spans(terms, path, field, NUMBER, row), [ranges.like_type(0)])
     low, high = (bisect_left(range(INTEGER_MAX), each, key=order_key) for each in ranges.hull(spans))
     return low, high - 1
 
 
 def _texts(terms: Sequence[Term], column: str, row: Row) -> frozenset[str] | None:
     """The values that a column may have, if the conditions list them."""
-    spans = _spans(terms, (column,), IndexField("", lambda is_needed: ANYTHING), TEXT, row)
+    spans = allowed_spans(terms, (column,), IndexField("", lambda is_needed: ANYTHING), TEXT, row)
     are_listed = all(len(low) == 2 and low[0] == TEXT and high == (*low, True) for low, high in spans)
     return frozenset([low[1] for low, _ in spans]) if are_listed else None
 
 
-def _spans(
+def allowed_spans(
     terms: Sequence[Term], path: tuple[str, ...], field: IndexField, kind: int, row: Row
 ) -> list[Span]:
+    """The values that the conditions allow at `path`. Conditions of another `kind` are ignored."""
     found = [ranges.ANY]
     for term in terms:
         if term.slots or tuple(map(fold, term.path)) != path:

@@ -67,6 +67,19 @@ class History(msgspec.Struct, frozen=True, tag=True):
     end: Moment | None = None
 
 
+class Period(msgspec.Struct, frozen=True):
+    """Inclusive bounds on the blocks and times in which revisions were written.
+
+    With `newest`, only so many of the newest are needed, and those that tie with them in block or time.
+    """
+
+    first_seq: int
+    last_seq: int
+    first_us: int
+    last_us: int
+    newest: int | None
+
+
 class JournalRange(msgspec.Struct, frozen=True, tag=True):
     """The changes of all readable tables from `start` to `end`, inclusive."""
 

@@ -21,8 +21,8 @@ from stele.query.values.order import order_key
 from stele.query.values.projection import Projection
 
 _VERSION = "metadata", "version"
-_BLOCK = "blockaddress", "sequenceno"
-_TIME = "metadata", "txtime"
+BLOCK_PATH = "blockaddress", "sequenceno"
+TIME_PATH = "metadata", "txtime"
 
 
 def leading_sort(
@@ -38,7 +38,11 @@ def leading_sort(
             return None
         path = tuple(map(fold, field.names))
         if path not in (KEY, ("metadata", "id")):
-            return (sort, path) if path == _VERSION or (path in (_BLOCK, _TIME) and not is_qldb) else None
+            return (
+                (sort, path)
+                if path == _VERSION or (path in (BLOCK_PATH, TIME_PATH) and not is_qldb)
+                else None
+            )
     return None
 
 
@@ -50,7 +54,7 @@ def uses_only_metadata(terms: Terms, where: Sequence[Condition], sorts: Sequence
     of_conditions = [terms.of([each]) for each in where]
     fields = [terms.field(each.expression, scope) for each in sorts]
     paths = [term.path for each in of_conditions for term in each] + [each.names for each in fields if each]
-    is_metadata = all(not path or fold(path[0]) in (_VERSION[0], _BLOCK[0]) for path in paths)
+    is_metadata = all(not path or fold(path[0]) in (_VERSION[0], BLOCK_PATH[0]) for path in paths)
     return is_metadata and all(of_conditions) and all(fields)
 
 
@@ -98,4 +102,6 @@ class FirstRevisions(NamedTuple):
         if not isinstance(table, IndexedTable) or table.revisions is None:
             return None
         oldest, newest = integer_bounds(self.terms, _VERSION, row, declared="")
-        return table.revisions(RevisionWalk(keys[0][0], oldest, newest, self.descending, self.path == _TIME))
+        return table.revisions(
+            RevisionWalk(keys[0][0], oldest, newest, self.descending, self.path == TIME_PATH)
+        )

@@ -25,6 +25,7 @@ from stele.query.plan.access_path import Access, Order, choose, order_of, wanted
 from stele.query.plan.choices import Choices, Chooser
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
+from stele.query.plan.history_periods import PeriodReading
 from stele.query.plan.index_counts import EntryCount, EntryMatch
 from stele.query.plan.index_reading import IndexedTable, documents_of
 from stele.query.plan.join_order import (
@@ -136,11 +137,12 @@ Lead = Callable[[Found, Source, Scope, Scope, Wishes], Found]
 
 
 class _Shortcuts(NamedTuple):
-    """Ways to read fewer documents than the access path has: by `choices`, by `text`, or up to `limit`."""
+    """Ways to read fewer documents than the access path has: by `choices`, `text`, `limit` or `period`."""
 
     choices: Choices
     text: Callable[[Row], Needle | None] | None
     limit: Callable[[Row], int | None] | None
+    period: PeriodReading | None
 
     def documents(self, table: Table, row: Row, *, may_filter: bool) -> Documents | None:
         """The documents to read instead of those of the access path; None if there is no shortcut."""
@@ -149,6 +151,8 @@ class _Shortcuts(NamedTuple):
             return found
         if not isinstance(table, IndexedTable):
             return None
+        if self.period and table.in_period:
+            return table.in_period(self.period.period(row))
         if self.limit and table.expect and (count := self.limit(row)):
             table.expect(count)
         if may_filter and self.text and table.containing and (text := self.text(row)) is not None:
@@ -417,7 +421,10 @@ class SourcePlanner:
         chooser = Chooser(access, indexes, terms, _usable(found, True), inner, rewrites)
         choices = chooser.choices(by_key, wishes.ends, wishes.order)
         summed = summed_field(needs.aggregates, terms, inner)
-        if totals is not None:
+        period = None if access.fields or scope.width > 1 else self._period(node, past, own, inner, wishes)
+        if period is not None:
+            self.steps.add(f"SEARCH {table} AS {own[0].name} USING {period.text}")
+        elif totals is not None:
             index = totals.match.index
             grouped = tuple([index.fields[each] for each in totals.grouped])
             self.steps.read(Reading(table, access, conditions, (), index, summed, grouped), own[0].name)
@@ -444,6 +451,7 @@ class SourcePlanner:
                 choices,
                 self._required_text(table, terms, wishes) if scope.width == 1 else None,
                 _expected(access, wishes),
+                period,
             ),
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
         )
@@ -505,6 +513,19 @@ class SourcePlanner:
         declaration = self.binder.declarations.get(table, Declaration())
         match = EntryMatch(access.index, declaration, self.compiler, terms, scope)
         return match.count(table, access, needs.aggregates, [each.node for each in wishes.where])
+
+    def _period(
+        self, node: Source, past: PastTable | None, own: Sequence[Variable], scope: Scope, wishes: Wishes
+    ) -> PeriodReading | None:
+        """Plan a read of only some blocks of a history, if its arguments or the query bound them."""
+        if past is None or not past.is_history or Rewrite.HISTORY_RANGE not in self.dialect.rewrites:
+            return None
+        if self.dialect.refuses_missing or self.binder.mistakes.suspects:  # As for `_first_revisions`.
+            return None
+        terms = Terms(self.compiler, own[0].slot, None if node.key is None else own[-1])
+        limit = wishes.needs.limit if wishes.needs.only_reads else None
+        found = PeriodReading.of(terms, wishes.where, wishes.order, scope, limit)
+        return found if found.terms or found.limit or len(past.moments) > 1 else None
 
     def _first_revisions(
         self,

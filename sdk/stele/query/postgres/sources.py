@@ -257,7 +257,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
             return source, _entry(source, alias, columns)
         fields = columns_by_label(with_sql_types(entry.declaration or Declaration(), entry.sql), entry.sql)
         members = {
-            "blockAddress": {},
+            "blockAddress": {"sequenceno": Typed(read(source, "blockAddress", "sequenceNo"), INT8)},
             "hash": {},
             "metadata": {
                 fold(name): Typed(read(source, "metadata", name), type_) for name, type_ in _METADATA.items()
