@@ -86,8 +86,8 @@ class KeyedTables:
         origin = driver.random_bytes(16), driver.tick(), "tester", driver.random_bytes(32)
         declared = CreateSqlTable(LEDGER, table, *origin, b"", step.declaration, False, step.sql)
         committed(driver.one(declared if self.is_declared else driver.create_table(table)))
-        others = [*FIELDS[table]][1:]
-        indexed = [(each,) for each in others if dice.random() < 0.7]
+        others, share = [*FIELDS[table]][1:], dice.choice((0.3, 0.7, 0.9))
+        indexed = [(each,) for each in others if dice.random() < share]
         for fields in [*indexed, tuple(dice.sample(others, 2)), (dice.choice(others), IDS[table])]:
             self.definitions.append(f"CREATE INDEX ON {table} ({', '.join(fields)})")
             created = committed(driver.one(driver.create_index(table, "_".join((table, *fields)), *fields)))

@@ -6,7 +6,7 @@ import argparse
 import json
 import re
 from collections import Counter
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
@@ -35,6 +35,18 @@ from tests.query.typed_tables import FIELDS
 from tests.storage.driver import LEDGER
 
 STATEMENTS_PER_SEED = 40
+_SMALL_BUDGETS = {
+    "ordered_reading.ORDERED_KEYS_MIN": (4, 256),
+    "ordered_reading.ORDERED_KEY_DOCUMENTS": (1, 32),
+    "ordered_reading.ORDERED_KEY_ENTRIES": (1,),
+    "ordered_reading.WANTED_ROW_DOCUMENTS": (1, 8),
+    "rewrites.counted_choice.ROUNDS": (((2, 16), (5, 64)), ((1, 4), (3, 64))),
+    "rewrites.counted_choice.UNCOUNTED_DOCUMENTS": (2,),
+    "rewrites.limit_before_join.PASS_GROWTH": (2,),
+    "rewrites.narrowed_join.BUDGET_DOCUMENTS_MIN": (2, 8, 256),
+    "rewrites.narrowed_join.PEEKED_DOCUMENTS": (2,),
+}
+"""Constants of stele.query.plan, and values with which small tables reach what only large ones would."""
 _PAIR = re.compile("«(.*?)¦(.*?)»")
 _TABLE, _NUMBER = re.compile(r"⟦(\w+)⟧"), re.compile(r"⟨(\d+)⟩")
 
@@ -91,6 +103,14 @@ def tables_of(seed):
             yield tables
 
 
+@contextmanager
+def small_budgets(dice):
+    with ExitStack() as stack:
+        for name, values in _SMALL_BUDGETS.items() if dice.random() < 0.8 else ():
+            stack.enter_context(patch(f"stele.query.plan.{name}", dice.choice(values)))
+        yield
+
+
 def shaped(tables, dice):
     seqs = range(tables.past_seq - 1, tables.view().seq + 1)
     moments = [(seq, Timestamp.at(tables.driver.now - 1_000 * (seqs[-1] - seq)).in_json) for seq in seqs]
@@ -98,7 +118,10 @@ def shaped(tables, dice):
 
 
 def judge(seeds, *, turns_each_off=True):
-    """Start PostgreSQL, and compare the statements of each seed."""
+    """Start PostgreSQL, and compare the statements of each seed.
+
+    Without `turns_each_off`, single rewrites are turned off only to explain a difference.
+    """
     findings = Findings()
     with (
         postgres_server.running("timezone=UTC", "jit=off") as server,
@@ -112,7 +135,8 @@ def judge(seeds, *, turns_each_off=True):
             with tables_of(seed) as tables:
                 trial = _Trial(seed, tables, postgres, findings, turns_each_off)
                 for number in range(STATEMENTS_PER_SEED):
-                    trial.judge(Random(f"{seed} {number}"))
+                    with small_budgets(dice := Random(f"{seed} {number}")):
+                        trial.judge(dice)
     return findings
 
 
@@ -165,7 +189,7 @@ class _Trial:
         counts["statements"] += 1
         counts["refused" if isinstance(expected, Refusal) else "answered"] += 1
         counts["rewritten"] += rewritten != plain
-        if self.turns_each_off and (rewritten != plain or _difference(found, expected)):
+        if (self.turns_each_off and rewritten != plain) or _difference(found, expected):
             for each in sorted(REWRITES, key=lambda each: each.name):
                 answers[f"all but {each.name}"], work = outcome(REWRITES - {each})
                 self.findings.effects[each] += work != rewritten
@@ -239,7 +263,9 @@ def judge_conflicts(seeds):
                     continue
                 case = case_of(_TABLE.sub(r"\1", statement.text), dice, is_postgres=tables.is_declared)
                 within = case._replace(options=case.options | {"transaction": transaction})
-                if not isinstance(answer := within.run(tables, REWRITES).answer, Refusal):
+                with small_budgets(dice):
+                    answer = within.run(tables, REWRITES).answer
+                if not isinstance(answer, Refusal):
                     waiting.append((statement, case, transaction, _comparable(answer, statement)))
             for _ in range(4):
                 tables.change()
@@ -267,9 +293,10 @@ def main():
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--show", type=int, default=10, help="number of disagreements to print")
     parser.add_argument("--matching", default="", help="print only problems with this text: 'other rows'")
+    parser.add_argument("--together", action="store_true", help="turn all rewrites off at once: faster")
     given = parser.parse_args()
     seeds = range(given.seed, given.seed + given.count)
-    findings = judge(seeds)
+    findings = judge(seeds, turns_each_off=not given.together)
     findings.disagreements += judge_conflicts(seeds).disagreements
     if given.count == 1:
         with tables_of(given.seed) as tables:

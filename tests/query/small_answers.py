@@ -55,7 +55,7 @@ class Shapes:
     def statement(self):
         shapes = [
             *[self.page, self.joined_page, self.derived_page] * 3,
-            *[self.semi_join, self.tuples, self.change] * 2,
+            *[self.semi_join, self.tuples, self.change, self.admin_page] * 2,
             *[self.exists, self.ends, self.union_page, self.grouped_page, self.values_join, self.history],
         ]
         text = self.pick(*shapes)
@@ -193,7 +193,9 @@ class Shapes:
         return ", ".join(name(each) + self.pick(*ways) for each in dict.fromkeys(first + unique))
 
     def limit(self):
-        return f" LIMIT ⟨{self.pick(0, 1, 1, 2, 3, 3, 5, 5, 40)}⟩{self.pick('', '', '', ' OFFSET ⟨2⟩')}"
+        return (
+            f" LIMIT ⟨{self.pick(0, 1, 1, 2, 2, 3, 3, 3, 5, 5, 8, 40)}⟩{self.pick('', '', '', ' OFFSET ⟨2⟩')}"
+        )
 
     def select(self, source, where, first=None):
         """A query that is usually a page, sorted by `first` and then by the unique columns."""
@@ -226,6 +228,15 @@ class Shapes:
         source = self.joined()
         first = [self.dice.choice(source.columns[:7])] if self.chance(0.6) else None
         return self.select(source, self.where(source, 0, 0, 1, 1, 2), first)
+
+    def admin_page(self):
+        """A page of a table with its parent, filtered and sorted by that table alone."""
+        child, parent, condition = self.family()
+        joined = f"{child.text} {self.pick('JOIN', 'LEFT JOIN')} {parent.text} ON {condition}"
+        source = Source(joined, child.columns + parent.columns, child.unique + parent.unique)
+        if name(parent.columns[0]) in condition.split():
+            source = source._replace(unique=child.unique)
+        return self.select(source, self.where(child, 0, 0, 1), [self.dice.choice(child.columns[2:])])
 
     def derived_page(self):
         source = self.derived()
