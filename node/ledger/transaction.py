@@ -426,12 +426,19 @@ class Transaction:
         return found, end
 
     def between(
-        self, table: str, wanted: KeyRange, after: str, limit: int, size_bytes_max: int
+        self,
+        table: str,
+        wanted: KeyRange,
+        after: str,
+        limit: int,
+        size_bytes_max: int,
+        *,
+        remembers: bool = True,
     ) -> Sifted[Content]:
         """Read a page of a range of keys, as `View.between`, with the transaction's own writes."""
         found, end, skipped = self._view.between(table, wanted, after, limit, size_bytes_max)
-        reached = (end or wanted.low, wanted.high) if wanted.descending else (wanted.low, end or wanted.high)
-        self.remember_between(table, *reached)
+        if remembers:
+            self.remember_between(table, wanted.low, wanted.high if wanted.descending or end is None else end)
         low, high = wanted.low.encode(), _behind(wanted.high)
         if wanted.descending:
             low, high = max(low, (end or "").encode()), _lower(high, after.encode())
@@ -483,11 +490,12 @@ class Transaction:
         size_bytes_max: int = SCAN_SIZE_BYTES_MAX,
         *,
         only_absence: bool = False,
+        remembers: bool = True,
     ) -> IndexedPage:
         """Read a page of documents in an index range, including the transaction's own writes.
 
         Adds the range up to the last document of the page to the read set. With `only_absence`, only an
-        empty page is added.
+        empty page is added. Without `remembers`, nothing is.
         """
         page = self._view.index_range(table, index, wanted, limit, size_bytes_max)
         low, high, after, descending = wanted
@@ -508,7 +516,7 @@ class Transaction:
             count = _fitting(documents, limit, size_bytes_max)
             if count < len(documents):
                 documents, end = documents[:count], placed[count - 1][0]
-        if only_absence and documents:
+        if not remembers or (only_absence and documents):
             return IndexedPage(documents, end)
         if (table, index) in self._pending.indexes:  # The commit checks for concurrent duplicates.
             for each in page.revisions:

@@ -30,6 +30,8 @@ class _Read(_Request, frozen=True, kw_only=True):
     rows: int = 1
     members: frozenset[str] | None = None
     """The fields of each revision record that the statement uses (node.query.revisions); None for all."""
+    is_watched: bool = True
+    """False if the transaction's read set covers the wanted documents already. For ByIndex and Between."""
 
 
 class ByKey(_Read, frozen=True):

@@ -213,6 +213,10 @@ class Tables(dict[str | Past, Documents]):
         if self._fills and initial_values(sql):
             link = link._replace(read_pages=partial(self._read_filled, sql))
 
+        def unwatched(projection: Projection | None) -> Documents:
+            found = self._documents(replace(wanted, is_watched=False), size, is_counted=is_counted)
+            return found.projected(projection) if projection and found.projected else found
+
         def table(projection: Projection | None) -> Documents:
             if projection in tables:
                 return tables[projection]
@@ -232,6 +236,7 @@ class Tables(dict[str | Past, Documents]):
             )
             found.indexes, found.is_large = indexes, schema.documents > KEPT_DOCUMENTS_MAX
             found.count_entries = indexes.count_entries
+            found.is_watched, found.unwatched = wanted.is_watched, partial(unwatched, projection)
             if not self._is_cosigned:
                 found.revisions, found.keys = reader.revisions, reader
             if not self._keeps_pages:

@@ -186,7 +186,10 @@ class TableReader(Pager):
                 return page.shapes
 
     def between(self, wanted: KeyRange, spend: Callable[[int], None] | None) -> Iterator[_Pair]:
-        first = Between(self._wanted.table, wanted, is_scan=spend is None, past=self._wanted.past)
+        whole = self._wanted
+        first = Between(
+            whole.table, wanted, is_scan=spend is None, past=whole.past, is_watched=whole.is_watched
+        )
         for request, page in self.pages([first]):
             yield from self._decoded(request, page)
             if spend is not None:
@@ -267,7 +270,16 @@ class TableReader(Pager):
         entries = entries_in(wanted, self._indexes.declared(index), INDEX_VALUES_SIZE_BYTES_MAX)
         whole = self._wanted
         return [
-            ByIndex(whole.table, index, low, high, descending, past=whole.past, members=whole.members)
+            ByIndex(
+                whole.table,
+                index,
+                low,
+                high,
+                descending,
+                past=whole.past,
+                members=whole.members,
+                is_watched=whole.is_watched,
+            )
             for low, high in (entries[::-1] if descending else entries)
         ]
 

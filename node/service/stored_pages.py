@@ -43,8 +43,11 @@ def stored_page(view: View, transaction: Transaction | None, wanted: Stored) -> 
         case ByIndex():
             return _by_index(view, transaction, wanted)
         case Between():
-            documents, after, skipped = (transaction or view).between(
-                table, wanted.keys, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+            part = table, wanted.keys, wanted.after, wanted.rows, limits.QUERY_PAGE_SIZE_BYTES
+            documents, after, skipped = (
+                transaction.between(*part, remembers=wanted.is_watched)
+                if transaction
+                else view.between(*part)
             )
             return Page(documents, after, skipped=skipped)
         case SurveyKeys():
@@ -89,8 +92,10 @@ def _by_index(view: View, transaction: Transaction | None, wanted: ByIndex) -> P
     if transaction is None:
         documents, place = view.index_contents(wanted.table, wanted.index, *index_range_of(wanted))
         return Page(documents, place=place)
-    page = transaction.index_range(wanted.table, wanted.index, *index_range_of(wanted))
-    if len(page.documents) == 1:
+    page = transaction.index_range(
+        wanted.table, wanted.index, *index_range_of(wanted), remembers=wanted.is_watched
+    )
+    if len(page.documents) == 1 and wanted.is_watched:
         transaction.remember_found(wanted.table, page.documents[0].key)
     return Page([(each.key, each.payload) for each in page.documents], place=page.after)
 

@@ -141,6 +141,8 @@ def test_a_skipped_row_keeps_its_error(shops):
 def test_explain_shows_the_indexes_and_advises_none(shops):
     assert "SCAN t USING INDEX by_created" in explained(shops[0], ORDERS[0])
     assert "Missing" not in explained(shops[0], ORDERS[0])
+    failing = "SELECT 1 / n FROM t ORDER BY created DESC NULLS LAST LIMIT 3"
+    assert "INDEX" not in explained(shops[0], failing)
     assert "by_status" in explained(shops[0], NEWEST_PAID)
     assert "by_created" in explained(shops[0], NEWEST_PAID)
 
@@ -162,6 +164,7 @@ def test_a_transaction_conflicts_with_the_rows_that_matter(tmp_path, text, confl
         ("oldest", 998, -1, "paid"),
         ("within", 997, 95, "paid"),
         ("unrelated", 151, 50, "void"),
+        *[("not paid", 996, each, "open") for each in (95, 500) if "paid" in text],
     ]:
         transaction = Transaction(driver.store.view(LEDGER))
         run(driver, text, transaction=transaction, **POSTGRES)

@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from heapq import heappop, heappush, merge
 from itertools import chain, groupby, islice
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple, Protocol, cast
 
 from msgspec import structs
 
@@ -103,6 +103,9 @@ class IndexedTable(Table):
     """Scans the table, but may skip documents that do not contain a string."""
     expect: Callable[[int], None] | None = None
     """Announces how many documents will probably suffice."""
+    is_watched = True
+    unwatched: Callable[[], Table]
+    """Returns a view whose reads of indexes and ranges of keys do not enter the transaction's read set."""
 
 
 def documents_of(table: Table, access: Access, row: Row, *, in_any_order: bool = False) -> Documents:
@@ -120,7 +123,7 @@ def documents_of(table: Table, access: Access, row: Row, *, in_any_order: bool =
     def read(part: Sequence[Range]) -> Documents:
         return table.within(name, part, descending=access.descending)
 
-    if table.indexes.is_watched(name):
+    if table.is_watched and table.indexes.is_watched(name):
         table.indexes.watch(name, _unread(access, row, fields, wanted))
     if in_any_order and table.in_any_order is not None:
         return table.in_any_order(name, wanted)
@@ -160,6 +163,14 @@ def watch_all(table: IndexedTable, index: str, access: Access, row: Row) -> None
         fields = table.indexes.fields(index)
         wanted = ranges_of(access, row, fields)
         table.indexes.watch(index, [*wanted, *_unread(access, row, fields, wanted)])
+
+
+def instead_of(table: IndexedTable, access: Access, row: Row) -> IndexedTable:
+    """The table in which to look for documents of `access` in another way, with the read set of `access`."""
+    if access.index is None or not table.indexes.is_watched(access.index.name):
+        return table
+    watch_all(table, access.index.name, access, row)
+    return cast("IndexedTable", table.unwatched())
 
 
 def distinct(documents: Documents) -> Documents:

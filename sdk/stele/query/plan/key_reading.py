@@ -21,7 +21,7 @@ from stele.query.bind.scope import Scope
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Documents, Row, Table, Unbound
 from stele.query.plan.access_path import Access
-from stele.query.plan.index_reading import IndexedTable, Keys, key_ranges, watch_all
+from stele.query.plan.index_reading import IndexedTable, Keys, key_ranges
 from stele.query.plan.ordered_reading import READS_MAX, GiveUp, Spend
 from stele.query.plan.terms import KEY, Term, Terms, spans_of
 from stele.query.syntax.tree import Sort
@@ -107,8 +107,6 @@ class KeyReading:
             raise GiveUp
         if self.access.index is None:
             table.keys.watch(key_ranges(self.access, row))
-        else:
-            watch_all(table, self.access.index.name, self.access, row)
         wanted = backwards(wanted) if descending else wanted
         return zip(_read(table.keys, wanted, lambda keys: spend(max(keys, REQUEST_KEYS))), strict=True)
 

@@ -18,7 +18,7 @@ from typing import NamedTuple
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Documents, Evaluate, Row, Rows, Table
 from stele.query.plan.access_path import Access
-from stele.query.plan.index_reading import IndexedTable
+from stele.query.plan.index_reading import IndexedTable, instead_of
 from stele.query.plan.rewrites.counted_choice import UNCOUNTED_DOCUMENTS, CountedChoice
 from stele.query.syntax.tree import Sort
 
@@ -131,6 +131,7 @@ class OrderedReading:
             if len(page) < UNCOUNTED_DOCUMENTS:
                 raise GiveUp
         spend = self._budget(table, row, run.wanted_rows)
+        table = instead_of(table, self.competing.planned, row) if self.competing else table
         if table.expect is not None:  # An index needs one more document to rule out a tie.
             table.expect(run.wanted_rows * (2 if self.competing else 1) + (self.access.index is not None))
         return _until_enough(run.path(table, row, spend), run)

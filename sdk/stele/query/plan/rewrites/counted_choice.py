@@ -5,8 +5,8 @@ begins with the planned index, so a short lookup counts nothing. If the document
 of the other indexes up to a cap. If one has far fewer, the remaining documents come from that index.
 
 They are sorted into the order of the planned index, so rows and errors keep their order. Every index finds
-all documents that meet the conditions or fail in them (`compiler.of_parts`). A count is not a read: it enters
-neither the answer nor a transaction's read set, which gets the ranges whose documents are read.
+all documents that meet the conditions or fail in them (`compiler.of_parts`). A transaction gets the read set
+of the planned index, whichever index a run reads, and a count never enters it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from stele.query.execute.run import Documents, Row, Table
 from stele.query.plan.access_path import Access, by_each
-from stele.query.plan.index_reading import IndexedTable, documents_of, in_order_of, ranges_of
+from stele.query.plan.index_reading import IndexedTable, documents_of, in_order_of, instead_of, ranges_of
 from stele.query.plan.terms import Term
 from stele.query.syntax.schema import Index
 
@@ -63,8 +63,8 @@ class CountedChoice(NamedTuple):
             if len(seen) < read or not isinstance(table, IndexedTable):
                 break
             if (rival := self._smaller(table, row, read, most)) is not None:
-                others = [each for each in documents_of(table, rival, row) if each[0] not in seen]
-                yield from in_order_of(self.planned, others)
+                others = documents_of(instead_of(table, self.planned, row), rival, row)
+                yield from in_order_of(self.planned, [each for each in others if each[0] not in seen])
                 return
         yield from rest
 
