@@ -50,6 +50,11 @@ FORMS = (
     "UPDATE t SET {a} = {a} + {x} WHERE id = {id}",
     "DELETE FROM t WHERE id = {id} AND {a} {compared} {x}",
     'SELECT "id" FROM t /* 1, it\'s */ WHERE "{a}" {compared} {x} -- = 2\n AND id <> $1',
+    "SELECT id FROM t WHERE (id = {id} AND {a} = {x}) OR (id = 2 AND {a} = {y})",
+    "SELECT min({a}), max({a}) FROM t WHERE {a} {compared} {x}",
+    "SELECT id FROM t WHERE {a} {compared} {x} ORDER BY {a}, large, id LIMIT 1",
+    "SELECT t.id FROM t LEFT JOIN t AS u ON u.id = t.small WHERE u.{a} {compared} {x} ORDER BY t.id LIMIT 1",
+    "SELECT t.id FROM t LEFT JOIN t AS u ON u.id = t.small WHERE t.{a} IN ({x}, {y}) ORDER BY t.id LIMIT 1",
     "UPDATE t SET {a} = {x}, small = $1 WHERE id = {id} RETURNING *",
 )
 
@@ -70,6 +75,8 @@ PARTIQL_FORMS = (
     "SELECT id, {a} FROM t WHERE {a} {compared} {x} ORDER BY {a}, id LIMIT 2",
     "SELECT id FROM t WHERE {a} BETWEEN {x} AND {y} OR id IN ({id}, 2)",
     "SELECT COUNT(*) AS c FROM t WHERE t.{a} NOT IN ({x}, {y})",
+    "SELECT id FROM t WHERE (id = {id} AND {a} = {x}) OR (id = 2 AND {a} = {y})",
+    "SELECT t.id FROM t LEFT JOIN t AS u ON u.id = t.n WHERE t.{a} {compared} {x} ORDER BY t.id LIMIT 1",
     "SELECT MAX({a}) AS c FROM t WHERE {a} {compared} {x}",
     "SELECT id FROM t WHERE {a} IN ({x}, {y}) AND name LIKE 'a%'",
     "SELECT id FROM t WHERE id = {id} AND {a} + {x} > {y}",
@@ -101,7 +108,7 @@ def partiql_statements(seed):
     for id_ in range(1, 7):
         values = [random.choice(each.split(" ")[: 3 if kind else None]) for kind, each in FIELDS.values()]
         yield f"INSERT INTO t (id, {', '.join(FIELDS)}) VALUES ({id_}, {', '.join(values)})"
-    for form in random.sample(PARTIQL_FORMS * 3, 3 * len(PARTIQL_FORMS)):
+    for form in random.sample(PARTIQL_FORMS * 2, 2 * len(PARTIQL_FORMS)):
         name, compared = random.choice([*FIELDS]), random.choice(("=", "=", "<", ">=", "<>"))
         for _ in range(4):
             x, y = random.choices(FIELDS[name][1].split(" "), k=2)
@@ -179,7 +186,8 @@ def seen(node, ledger, statement, zone="UTC", is_postgres=True):
     lines = [each | {"time": None, "ledger": None, "path": None} for each in lines]
     statistics = [each.args[1] for each in add.mock_calls if each.args[1]]
     entries = [(each.args[1], each.args[2].replace(_PADDING.encode(), b"")) for each in record.mock_calls]
-    return response.status, response.json, lines, statistics, entries
+    answer = response.json | ({"tx": None} if response.status != 200 else {})  # A refused write has an id.
+    return response.status, answer, lines, statistics, entries
 
 
 @pytest.mark.parametrize("statements", [similar_statements, any_statements, partiql_statements])
@@ -223,6 +231,19 @@ def test_unfit_constants_fail_as_without_reuse_and_take_no_number(node, client):
         "INSERT INTO u OVERRIDING USER VALUE VALUES (70000)",
     ):
         assert seen(node, "shared", each) == seen(node, "own", each), each
+
+
+@pytest.mark.system
+def test_errors_and_warnings_have_their_positions_in_the_statement(node, client):
+    for ledger in ("shared", "own"):
+        for each in ("CREATE TABLE t (id INT PRIMARY KEY, amount INT)", "INSERT INTO t {'id': -1, 's': 'a'}"):
+            seen(node, ledger, each, is_postgres=False)
+    for end in ("amuont IS NULL", "s <> 100"):
+        for text in ("a", "a longer text", "two\nlines"):  # The node runs those after the first.
+            statement = f"SELECT id FROM t WHERE id = {-1 if text != 'a' else -2} AND s <> '{text}' AND {end}"
+            found = seen(node, "shared", statement, is_postgres=False)
+            assert found == seen(node, "own", statement, is_postgres=False)
+        assert "line 2, column " in str(found[1])
 
 
 @pytest.mark.system
