@@ -35,7 +35,7 @@ class _Blocks(IndexField):
 
 
 _EPOCH_NS = Timestamp(1970).instant_ns
-_HELD = {
+_HELD: dict[tuple[str, ...], tuple[IndexField, int]] = {
     BLOCK_PATH: (_Blocks("", lambda _: Contents(kinds=1 << NUMBER)), NUMBER),
     TIME_PATH: (IndexField("time", lambda _: Contents()), TIME),
 }
