@@ -27,19 +27,9 @@ from stele.query.plan.ordered_reading import Ends
 from stele.query.plan.rewrites.failures import is_harmless
 from stele.query.plan.rewrites.join_partners import sources_of
 from stele.query.plan.sources import Found, SourcePlanner, Wishes, table_of
-from stele.query.syntax.tree import (
-    Field,
-    Join,
-    Node,
-    Operation,
-    Path,
-    Select,
-    Sort,
-    Source,
-    outermost,
-    terms_of,
-)
-from stele.rules import declaration
+from stele.query.syntax import tree
+from stele.query.syntax.tree import Join, Node, Operation, Select, Sort, Source, outermost, terms_of
+from stele.rules.declaration import Declaration, Field
 
 PASS_GROWTH = 16
 """Each pass sorts this many times the rows of the one before."""
@@ -52,9 +42,8 @@ class Page:
     planner: SourcePlanner
     first: Source
     conditions: Sequence[Node]
-    order: Sequence[Sort]
+    order: tuple[Sort, ...]
     bounds: Bounds
-    is_grouped: bool
 
     @classmethod
     def of(
@@ -66,31 +55,30 @@ class Page:
         *,
         is_grouped: bool,
     ) -> Page | None:
-        """`node` has resolved columns in GROUP BY and ORDER BY, and no window functions."""
+        """`node` has resolved columns in GROUP BY and ORDER BY."""
         rewrite = Rewrite.GROUPED_PAGE if is_grouped else Rewrite.LIMIT_BEFORE_JOIN
-        if rewrite not in planner.dialect.rewrites or node.source is None or scope.width > 1:
-            return None
-        if node.limit is None or node.distinct or node.group_name or not is_harmless(node, planner.binder):
+        if rewrite not in planner.dialect.rewrites or not (node.source and node.limit) or scope.width > 1:
             return None
         inner, first = bound(node.source, scope.nested()), next(outermost(node.source, Source))
         own = [each for each in terms_of(node.where) if sources_of(each, inner) in (set(), {first.at})]
-        if is_grouped:
-            applies = _has_key(planner, first, [each.expression for each in node.group or ()], inner)
-        else:
-            applies = len(own) == len(terms_of(node.where)) and _keeps_rows(planner, node.source, inner)
-        if not applies or sources_of(node.order, inner) not in ({first.at}, *[set()] * is_grouped):
+        if sources_of(node.order, inner) not in ({first.at}, set()) or node.distinct or node.group_name:
             return None
-        found = bounds()
-        return found and cls(planner, first, own, node.order, found, is_grouped)
+        keys = [each.expression for each in ((node.group or ()) if is_grouped else node.order)]
+        # A client that verifies PartiQL has no indexes. Of tied rows, it may take one that was not joined.
+        needs_key = is_grouped or not planner.dialect.has_resolved_names
+        if not keys or (needs_key and not _has_key(planner, first, keys, inner)):
+            return None
+        keeps_rows = len(own) == len(terms_of(node.where)) and _keeps_rows(planner, node.source, inner)
+        found = bounds() if (is_grouped or keeps_rows) and is_harmless(node, planner.binder) else None
+        return found and cls(planner, first, own, node.order, found)
 
     @property
     def ends(self) -> Ends:
-        return Ends((*self.order[:1],), (*self.order,), may_skip=True)
+        return Ends(self.order[:1], self.order, may_skip=True)
 
     def planned(self, found: Found, first: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
         compiler = self.planner.compiler
-        is_served = found.is_ordered or (found.in_order is not None and not self.is_grouped)
-        if first.at != self.first.at or is_served:
+        if first.at != self.first.at or found.is_ordered:
             return found
         if not self.order:
             return found._replace(is_ordered=True)
@@ -130,27 +118,23 @@ def _keeps_rows(planner: SourcePlanner, node: Source | Join, scope: Scope) -> bo
         case Join("left"):
             return _keeps_rows(planner, node.left, scope)
         case Join("inner", left, Source() as right, Operation("=", sides)):
-            fields = [
-                _field(planner, source, each, scope) for source in outermost(left, Source) for each in sides
-            ]
-            is_reference = any(each and each.not_null for each in fields) and _has_key(
-                planner, right, sides, scope
-            )
-            return is_reference and _keeps_rows(planner, left, scope)
+            fields = [one for each in outermost(left, Source) for one in _fields(planner, each, sides, scope)]
+            is_to_key = any(each.not_null for each in fields) and _has_key(planner, right, sides, scope)
+            return is_to_key and _keeps_rows(planner, left, scope)
     return isinstance(node, Source)
 
 
-def _has_key(planner: SourcePlanner, source: Source, expressions: Sequence[Node], scope: Scope) -> bool:
-    """Whether the expressions include all fields of a table's primary key."""
-    declared = planner.binder.declarations.get(table_of(source, scope) or "")
-    names = {found.name for each in expressions if (found := _field(planner, source, each, scope))}
-    return declared is not None and bool(declared.primary_key) and names.issuperset(declared.primary_key)
+def _has_key(planner: SourcePlanner, source: Source, nodes: Sequence[Node], scope: Scope) -> bool:
+    """Whether expressions include all fields of a table's primary key."""
+    declared = planner.binder.declarations.get(table_of(source, scope) or "", Declaration())
+    names = {each.name for each in _fields(planner, source, nodes, scope)}
+    return bool(declared.primary_key) and names.issuperset(declared.primary_key)
 
 
-def _field(planner: SourcePlanner, source: Source, node: Node, scope: Scope) -> declaration.Field | None:
-    """The declared field of a table that an expression is."""
-    declared = planner.binder.declarations.get(table_of(source, scope) or "")
-    match node:
-        case Path(steps=(Field(name),)) if declared and sources_of(node, scope) == {source.at}:
-            return next((each for each in declared.fields if name.matches(each.name)), None)
-    return None
+def _fields(planner: SourcePlanner, source: Source, nodes: Sequence[Node], scope: Scope) -> Iterator[Field]:
+    """The declared fields of a table that are among expressions."""
+    declared = planner.binder.declarations.get(table_of(source, scope) or "", Declaration())
+    for node in nodes:
+        match node:
+            case tree.Path(steps=(tree.Field(name),)) if sources_of(node, scope) == {source.at}:
+                yield from (each for each in declared.fields if name.matches(each.name))

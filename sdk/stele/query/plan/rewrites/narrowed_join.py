@@ -67,15 +67,12 @@ def narrowed_join(
     """The rewrite for a FROM clause, if it may apply. `writes`: its first source is the target of a join."""
     joins = [node, *[source for source, _ in tested(where)]]
     is_reordered = chain_of(node) and all(table_of(each, scope) for each in outermost(node, Source))
-    if Rewrite.JOIN_ORDER not in planner.dialect.rewrites or (
-        is_reordered and len(joins) == 1 and not writes
-    ):
+    only_joins = len(joins) == 1 and not writes
+    if Rewrite.JOIN_ORDER not in planner.dialect.rewrites or (is_reordered and only_joins):
         return ()
     if not is_harmless(tuple(map(_risky_conditions, joins)), planner.binder):
         return ()
-    return (
-        _Narrowing(planner, node, where, writes=writes, needs_filter=len(joins) == 1 and not writes).planned,
-    )
+    return (_Narrowing(planner, node, where, writes, needs_filter=only_joins).planned,)
 
 
 def _risky_conditions(node: Source | Join) -> object:
@@ -88,56 +85,56 @@ def _conditions(node: Source | Join) -> object:
     return (_conditions(node.left), _conditions(node.right), node.condition) if isinstance(node, Join) else ()
 
 
+@dataclass(eq=False)
 class _Narrowing:
-    def __init__(
-        self,
-        planner: SourcePlanner,
-        node: Source | Join,
-        where: Sequence[Node],
-        *,
-        writes: bool,
-        needs_filter: bool,
-    ) -> None:
-        self._planner, self._node, self._where = planner, node, where
-        self._writes, self._needs_filter = writes, needs_filter
-        self._values: list[Evaluate] = []
-        self._searches: list[Rows] = []
-        self._least = BUDGET_DOCUMENTS_MIN
+    """`needs_filter`: an unfiltered table is no partner, because it probably matches all rows."""
+
+    planner: SourcePlanner
+    node: Source | Join
+    where: Sequence[Node]
+    writes: bool
+    needs_filter: bool
+    values: Sequence[Evaluate] = ()
+    searches: Sequence[Rows] = ()
+    least: int = 0
 
     def planned(self, found: Found, first: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
-        planner, access, table = self._planner, found.access, table_of(first, scope)
-        values = [each for each in outermost(self._node, Source) if table_of(each, scope) is None]
+        planner, access, table = self.planner, found.access, table_of(first, scope)
+        values = [each for each in outermost(self.node, Source) if table_of(each, scope) is None]
         if access is None or table is None or found.slots or not _may_narrow(access):
             return found
         if not all(is_closed(each, inner) for each in values):
             return found
         is_short = bool(access.fields) or wishes.may_stop
-        required = Required(self._node, self._where, inner, planner.dialect.rewrites)
+        required = Required(self.node, self.where, inner, planner.dialect.rewrites)
         closed, chosen = Scope(scope.tables, width=scope.width), []
         for each in required.partners(first, scope):
             is_filtered = len(each.conditions) >= len(each.sources) or not table_of(each.sources[0], scope)
-            if is_filtered or not (is_short or self._needs_filter):
-                lookup = self._lookup(first, table, each, required.on([first]), closed)
+            if is_filtered or not (is_short or self.needs_filter):
+                lookup = self._lookup(first, each, required.on([first]), closed)
                 chosen += [(each, *lookup)] if lookup else []
         if not chosen:
             return found
         with planner.steps.inside("OR, IF FEW ROWS MATCH"):
-            self._values = [self._shared(each.expression, closed) for each in values]
+            self.values = [self._shared(each.expression, closed) for each in values]
             for partners, aside, rows in chosen:
-                self._searches.append(self._search(partners, rows, closed))
+                self.searches = [*self.searches, self._search(partners, rows, closed)]
                 planner.steps.include(aside.steps)
-        if self._writes and not any(table_of(one, scope) for each, *_ in chosen for one in each.sources):
-            self._least = 2 * TRANSACTION_ROWS_ASSURED  # A scan would conflict with every other write.
+        # A scan would conflict with every other write, so a write may look up as many rows as it can change.
+        is_listed = self.writes and not any(
+            table_of(one, scope) for each, *_ in chosen for one in each.sources
+        )
+        self.least = 2 * TRANSACTION_ROWS_ASSURED if is_listed else BUDGET_DOCUMENTS_MIN
         return found._replace(rows=partial(self._rows, found.rows, access, table, is_short), is_all=False)
 
     def _shared(self, expression: Node, scope: Scope) -> Evaluate:
         """Compile a source that is no table. The join gets the same rows, without computing them again."""
-        value = once_a_run(self._planner.compiler.collection(expression, scope.in_from_clause()), scope.width)
-        self._planner.computed[id(expression)] = lambda node, _: value
+        value = once_a_run(self.planner.compiler.collection(expression, scope.in_from_clause()), scope.width)
+        self.planner.computed[id(expression)] = lambda node, _: value
         return value
 
     def _lookup(
-        self, first: Source, table: str, partners: Partners, own: Sequence[Node], scope: Scope
+        self, first: Source, partners: Partners, own: Sequence[Node], scope: Scope
     ) -> tuple[SourcePlanner, Rows] | None:
         """Plan a read of `first` for a row that ends with a list of values for each link."""
         names = [f"link {number}" for number in range(len(partners.links))]
@@ -147,7 +144,7 @@ class _Narrowing:
             for (field, _), name in zip(partners.links, names, strict=True)
         ]
         for where in ((*links, *own), (*links,)):  # The table's own conditions may suit another index.
-            aside = self._planner.aside(self._metered)
+            aside = self.planner.aside(self._metered)
             aside.used_fields = {}  # Sorting needs the fields of the planned index.
             found, _ = aside.ordered_source(first, scope.nested().bound(*lists), where, (), may_stop=False)
             if found.slots:
@@ -156,14 +153,14 @@ class _Narrowing:
 
     def _search(self, partners: Partners, lookup: Rows, scope: Scope) -> Rows:
         """Plan a read of the partners. It yields the first table's part of each row that they can match."""
-        aside, compiler = self._planner.aside(self._metered), self._planner.compiler
+        aside, compiler = self.planner.aside(self._metered), self.planner.compiler
         joined = reduce(partial(Join, "inner"), partners.sources)
         found, inner = aside.ordered_source(
             joined, scope.nested(), (*partners.conditions,), (), may_stop=False
         )
         is_met = of_parts([compiler.condition(each, inner) for each in partners.conditions])
         keys = [compiler.operand(value, inner) for _, value in partners.links]
-        self._planner.steps.include(aside.steps)
+        self.planner.steps.include(aside.steps)
 
         def rows(row: Row) -> Iterator[Row]:
             matches = ([key(each) for key in keys] for each in filter(is_met, found.rows(row)))
@@ -198,10 +195,10 @@ class _Narrowing:
         run = self._run(row)
         if run.found is None and budget > run.tried:
             run.tried = budget
-            for search in self._searches:
+            for search in self.searches:
                 run.left = budget
                 with suppress(_GiveUp, EvaluationFailed):  # The planned path raises the error, if it counts.
-                    for value in self._values:  # The join would fail with them, even if it gets no row now.
+                    for value in self.values:  # The join would fail with them, even if it gets no row now.
                         value(row)
                     run.found = {each[-1]: each for each in search(row)}
                     break
@@ -209,14 +206,14 @@ class _Narrowing:
 
     def _rows(self, planned: Rows, access: Access, name: str, is_short: bool, row: Row) -> Iterator[Row]:
         table, seen = row[0].tables[name], set[str]()
-        most = self._least + table.size // LOOKUP_DOCUMENTS if isinstance(table, Table) else 0
+        most = self.least + table.size // LOOKUP_DOCUMENTS if isinstance(table, Table) else 0
         rest: Iterator[Row] = chain.from_iterable(
             map(planned, [row])
         )  # It reads nothing before it is needed.
-        if access.fields and not self._writes:
+        if access.fields and not self.writes:
             page = [*islice(rest, PEEKED_DOCUMENTS)]
             rest, most = chain(page, rest), most if len(page) == PEEKED_DOCUMENTS else 0
-        budget = min(self._least, most) if is_short else most
+        budget = min(self.least, most) if is_short else most
         while (found := self._attempt(row, budget)) is None and budget < most:
             for each in islice(rest, budget - len(seen)):
                 seen.add(each[-1])
@@ -231,8 +228,7 @@ class _Narrowing:
 
 
 def _may_narrow(access: Access) -> bool:
-    """Whether the order of an access can be restored, and it is no lookup by key or by a unique index."""
-    is_unique = access.index is None or (
-        access.index.unique and access.fixed_fields == len(access.index.fields)
-    )
-    return not (access.arms or (access.fields and is_unique) or any(each.is_checked for each in access.order))
+    """Whether the order of an access can be restored, and it may find several documents."""
+    index = access.index
+    is_unique = index.unique and access.fixed_fields == len(index.fields) if index else access.fixed_fields
+    return not (access.arms or is_unique or any(each.is_checked for each in access.order))
