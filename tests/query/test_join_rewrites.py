@@ -189,6 +189,16 @@ def test_errors_stay(driver, text):
     assert isinstance(compared(driver, text)[0].answer, Refusal)
 
 
+def test_a_composite_key_is_looked_up_by_pairs(driver):
+    declaration = parse_declaration(["a INT", "b INT", "PRIMARY KEY (a, b)"])
+    committed(driver.one(driver.declare("log", declaration, checked_seq=driver.store.view(LEDGER).seq)))
+    rows = [driver.put("log", f"{a},{b}", {"a": a, "b": b}) for a in range(5) for b in range(5)]
+    committed(driver.one(driver.transact(*rows)))
+    for condition in ("l.a = v.id", "l.a = 1"):
+        text = f"DELETE FROM log l USING (VALUES (2, 3), (1, 4)) v (id, b) WHERE {condition} AND l.b = v.b"
+        assert compared(driver, f"{text} RETURNING l.*")[0].documents == 2
+
+
 def conflicts(driver, text, table, row):
     transaction = Transaction(driver.store.view(LEDGER))
     assert not isinstance(run(driver, text, transaction=transaction).answer, Refusal)

@@ -40,7 +40,7 @@ from stele.query.plan.rewrites.failures import is_harmless
 from stele.query.plan.rewrites.limit_before_join import Page, by_document
 from stele.query.plan.rewrites.narrowed_join import narrowed_join
 from stele.query.plan.sources import Needs, SourcePlanner, table_of
-from stele.query.plan.used_fields import only_copies, only_reads, used_fields
+from stele.query.plan.used_fields import completed, only_copies, only_reads, used_fields
 from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import (
     Aggregate,
@@ -68,7 +68,6 @@ from stele.query.syntax.tree import (
 )
 from stele.query.values.model import Bag, Value, as_whole, is_known, shown
 from stele.query.values.order import Key, order_key, unique
-from stele.query.values.projection import complete
 from stele.query.values.static_types import ANY, coercion
 from stele.query.values.wrong_types import check_one_type
 
@@ -230,6 +229,7 @@ class QueryPlanner:
                 )
             leads = () if node.let else narrowed_join(self.sources, node.source, terms, scope)
             ends = Ends(has_let=bool(node.let)) if windows or node.let else self._ends(node, order, found)
+            first = (node.let, node.where, order * sorts_first) if sorts_first or filters_first else None
             ranged, inner = self.sources.ordered_source(
                 self.sources.keyed(node.source, inner) if self.compiler.feeds_order else node.source,
                 inner,
@@ -237,7 +237,7 @@ class QueryPlanner:
                 extreme if is_grouped else () if uses_let(order, node.let) else order,
                 may_stop=may_stop,
                 needs=None if windows else self._needs(node, scope, found),
-                first=(node.let, node.where, order * sorts_first) if sorts_first or filters_first else None,
+                first=(node.let, node.where, order) if page else first,
                 ends=page.ends if page and is_grouped else ends,
                 leads=(*leads, page.planned) if page else leads,
             )
@@ -257,7 +257,7 @@ class QueryPlanner:
             identity = self._identity(node, inner) if node.distinct and not is_grouped else None
             rows = in_order.first_rows(rows, lambda row: 1 if wanted is None else wanted(row)[1], identity)
         if filters_first:
-            rows = _completed(rows, scope.width)
+            rows = completed(rows, scope.width)
         unchecked = rows
         rows = clearing_suspects(self.binder, rows, inner)
         if place is not None and (self.compiler.feeds_order or depends_on_order(windows)):
@@ -299,7 +299,7 @@ class QueryPlanner:
             rows = with_order_check(rows, sorts, order)
         if sorts_first and bounds:
             rows = rows if is_ordered else paged(rows, lambda row: row, sorts, order, bounds)
-            return Query(_valued(_completed(_between(rows, bounds), scope.width), value), is_ordered=True)
+            return Query(_valued(completed(_between(rows, bounds), scope.width), value), is_ordered=True)
         if sorts and not is_ordered and bounds and not node.distinct and only_reads(node.columns):
             values = paged(rows, value, sorts, order, bounds)
         elif sorts and not is_ordered:
@@ -638,15 +638,6 @@ def _width_before(scope: Scope) -> int:
 
 def _filtered(rows: Rows, condition: Callable[[Row], bool]) -> Rows:
     return lambda row: filter(condition, rows(row))
-
-
-def _completed(rows: Rows, slot: int) -> Rows:
-    def completed(row: Row) -> Iterator[Row]:
-        for each in rows(row):
-            complete(each[slot])
-            yield each
-
-    return completed
 
 
 def _extreme(node: Select, found: Sequence[Aggregate]) -> tuple[Sort, ...]:

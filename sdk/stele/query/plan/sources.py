@@ -221,10 +221,8 @@ class SourcePlanner:
                 node = self._from_working_table(node, scope)
             inner = bound(node, scope)
             conditions = tuple([Condition(each, inner) for each in where])
-            found = self._plan_source(
-                node, scope, inner, Wishes(conditions, order, may_stop, ends=ends or Ends(), leads=leads)
-            )
-            return self._counted(found, node), inner
+            wishes = Wishes(conditions, order, may_stop, first=first, ends=ends or Ends(), leads=leads)
+            return self._counted(self._plan_source(node, scope, inner, wishes), node), inner
         places = self._order(chain, scope, where, order, may_stop=may_stop)
         if ends and ends.may_skip and self._may_lead_by_first_sort(chain, places, scope, order):
             places = self._order(chain, scope, where, (replace(order[0], nulls_first=None),), may_stop=True)

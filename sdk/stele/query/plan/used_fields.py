@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from stele.query.bind.scope import Scope
 from stele.query.execute.routines import shortcut_of
+from stele.query.execute.run import Row, Rows
 from stele.query.syntax.tree import (
     Binding,
     Call,
@@ -32,7 +33,7 @@ from stele.query.syntax.tree import (
     sources_in,
 )
 from stele.query.values.names import fold
-from stele.query.values.projection import Paths
+from stele.query.values.projection import Paths, complete
 
 _DEPTH = 2
 """The number of components kept of each used field path. Two suffice for `data.price` in history()."""
@@ -61,6 +62,17 @@ def used_fields(query: Node, scope: Scope) -> Mapping[str, Paths]:
 def used_by(expressions: object, source: Source, scope: Scope) -> Paths:
     """The paths that some expressions of a query use in the documents of one source."""
     return _paths([*_uses(expressions, scope)], [source])
+
+
+def completed(rows: Rows, slot: int) -> Rows:
+    """Decode the remaining fields of the document in `slot`, which was read for some expressions only."""
+
+    def whole(row: Row) -> Iterator[Row]:
+        for each in rows(row):
+            complete(each[slot])
+            yield each
+
+    return whole
 
 
 def _paths(uses: Sequence[_Use], sources: Sequence[Source]) -> Paths:

@@ -27,6 +27,7 @@ from stele.query.plan.ordered_reading import Ends
 from stele.query.plan.rewrites.failures import is_harmless
 from stele.query.plan.rewrites.join_partners import sources_of
 from stele.query.plan.sources import Found, SourcePlanner, Wishes, table_of
+from stele.query.plan.used_fields import completed
 from stele.query.syntax import tree
 from stele.query.syntax.tree import Join, Node, Operation, Select, Sort, Source, outermost, terms_of
 from stele.rules.declaration import Declaration, Field
@@ -77,9 +78,12 @@ class Page:
         return Ends(self.order[:1], self.order, may_skip=True)
 
     def planned(self, found: Found, first: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
+        if first.at == self.first.at and not found.is_ordered:
+            found = self._sorted(found, inner)
+        return found._replace(rows=completed(found.rows, scope.width))
+
+    def _sorted(self, found: Found, inner: Scope) -> Found:
         compiler = self.planner.compiler
-        if first.at != self.first.at or found.is_ordered:
-            return found
         if not self.order:
             return found._replace(is_ordered=True)
         is_met = of_parts([compiler.condition(each, inner) for each in self.conditions])
