@@ -8,6 +8,7 @@ from unittest.mock import patch
 import pytest
 
 from node.ledger.transaction import Transaction
+from node.query import execution
 from node.query.messages import Postgres
 from stele.format.canonical import canonicalize
 from stele.format.times import format_time
@@ -115,8 +116,8 @@ def test_a_page_after_a_row_reads_its_rows_only(shops):
 
 
 def test_a_large_offset_reads_its_rows_only(shops, monkeypatch):
-    monkeypatch.setattr(ordered_reading, "ORDERED_KEYS_MIN", 100)
-    found = run(shops[1], "SELECT id FROM t ORDER BY id LIMIT 5 OFFSET 190", **POSTGRES)
+    monkeypatch.setattr(ordered_reading, "ORDERED_KEYS_MIN", 60)
+    found = run(shops[1], "SELECT id FROM t ORDER BY id LIMIT 5 OFFSET 125", **POSTGRES)
     assert found.documents < SIZES[1] // 2
 
 
@@ -136,6 +137,19 @@ def test_a_rare_value_keeps_its_index(shops):
 def test_a_skipped_row_keeps_its_error(shops):
     text = "SELECT 1 / (id - 200) FROM t ORDER BY created DESC, id LIMIT 3"
     assert run(shops[0], text, **POSTGRES).answer.sqlstate == "22012"
+
+
+def test_explain_does_not_advise_an_index_that_exists(tmp_path):
+    driver = shop(tmp_path, [], [("created", "id")])
+    assert "Missing" not in explained(driver, "SELECT 1 / n FROM t ORDER BY created DESC, id LIMIT 3")
+    assert "Missing" in explained(driver, "SELECT 1 / n FROM t ORDER BY n DESC, id LIMIT 3")
+    driver.store.close()
+
+
+def test_an_index_that_a_run_may_choose_counts_as_used(shops):
+    with patch.object(execution, "Read", wraps=execution.Read) as reported:
+        run(shops[0], NEWEST_PAID, **POSTGRES)
+    assert {each.index for each in reported.call_args.args[0]} == {"by_status", "by_created"}
 
 
 def test_explain_shows_the_indexes_and_advises_none(shops):

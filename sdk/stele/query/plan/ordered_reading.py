@@ -29,8 +29,11 @@ ORDERED_KEY_DOCUMENTS = 32
 A key costs about five documents of a scan, so giving up adds a sixth to the scan.
 """
 
-WANTED_ROW_DOCUMENTS = 8
+WANTED_ROW_DOCUMENTS = 12
 """A large LIMIT or OFFSET is read in order if the table has this many documents for each of its rows."""
+
+WANTED_ROW_KEYS = 3
+"""The keys that a row may take in the order of a primary key. Longer integers lie between the rows."""
 
 ORDERED_KEY_ENTRIES = 4
 """A read in order may examine one key for this many entries of the index that it competes with."""
@@ -141,6 +144,7 @@ class OrderedReading:
         spare_keys = ORDERED_KEYS_MIN + table.size // ORDERED_KEY_DOCUMENTS
         if not 0 < wanted_rows <= max(spare_keys, table.size // WANTED_ROW_DOCUMENTS):
             raise GiveUp
+        keys_max = spare_keys + wanted_rows * (1 if self.access.index else WANTED_ROW_KEYS)
         spent_keys = entries = 0
 
         def require(keys: int) -> None:
@@ -158,7 +162,7 @@ class OrderedReading:
         def spend(keys: int) -> None:
             nonlocal spent_keys
             spent_keys += keys
-            if spent_keys > wanted_rows + spare_keys:
+            if spent_keys > keys_max:
                 raise GiveUp
             require(spent_keys)
 
