@@ -144,6 +144,14 @@ def test_a_selective_table_is_not_led_by_a_large_one(shops, own, inner):
     assert found.documents == plain.documents
 
 
+@pytest.mark.parametrize("own", ["o.created < 20", "true"])
+def test_an_attempt_reads_no_document_of_a_large_range(shops, own):
+    values = ", ".join(f"({n})" for n in range(200 if own == "true" else 20))
+    text = f"SELECT o.id FROM orders o JOIN (VALUES {values}) v (n) ON v.n = o.customer_id WHERE {own}"
+    found, plain = compared(shops[1], text)
+    assert found.documents == plain.documents
+
+
 @pytest.mark.parametrize("tail", ["", "LIMIT 30", "ORDER BY o.created DESC LIMIT 30", ADMIN])
 def test_a_later_attempt_continues_the_rows(shops, monkeypatch, tail):
     monkeypatch.setattr(narrowed_join, "BUDGET_DOCUMENTS_MIN", 4)

@@ -50,7 +50,7 @@ class CountedChoice(NamedTuple):
     def fewest_entries(self, table: IndexedTable, row: Row, most: int) -> int:
         """The entries of the smallest search, up to `most`. 0 if they cannot be counted."""
         for access in (self.planned, *self.rivals):
-            most = most and (_count(table, access, row, most) or 0)
+            most = most and (entries_up_to(table, access, row, most) or 0)
         return most
 
     def documents(self, table: Table, row: Row, planned: Documents) -> Documents:
@@ -72,14 +72,15 @@ class CountedChoice(NamedTuple):
         """The smallest rival, if it has under `most` entries, and under half of those yet to be read."""
         best = None
         for rival in self.rivals:
-            if (entries := _count(table, rival, row, most)) is not None and entries < most:
+            if (entries := entries_up_to(table, rival, row, most)) is not None and entries < most:
                 best, most = rival, entries
         enough = read + 2 * most + 1
-        return best if best and _count(table, self.planned, row, enough) == enough else None
+        return best if best and entries_up_to(table, self.planned, row, enough) == enough else None
 
 
-def _count(table: IndexedTable, access: Access, row: Row, most: int) -> int | None:
-    if access.index is None or table.count_up_to is None:
+def entries_up_to(table: Table, access: Access, row: Row, most: int) -> int | None:
+    """The index entries that an access would read, up to `most`. None if they cannot be counted."""
+    if access.index is None or not isinstance(table, IndexedTable) or table.count_up_to is None:
         return None
     name = access.index.name
     return table.count_up_to(name, ranges_of(access, row, table.indexes.fields(name)), most)

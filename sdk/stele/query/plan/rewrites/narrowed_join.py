@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial, reduce
+from functools import partial
 from itertools import chain, islice
 
 from stele.format.limits import TRANSACTION_ROWS_ASSURED
@@ -27,7 +27,8 @@ from stele.query.execute.compiler import of_parts
 from stele.query.execute.run import LOOKUP_DOCUMENTS, Evaluate, Row, Rows, Table, once_a_run
 from stele.query.plan.access_path import RANGES_MAX, Access
 from stele.query.plan.index_reading import in_order_of
-from stele.query.plan.join_order import chain_of
+from stele.query.plan.join_order import Chain, chain_of
+from stele.query.plan.rewrites.counted_choice import entries_up_to
 from stele.query.plan.rewrites.failures import is_harmless
 from stele.query.plan.rewrites.join_partners import Partners, Required, is_closed, tested
 from stele.query.plan.sources import Found, Lead, SourcePlanner, Wishes, table_of
@@ -154,7 +155,7 @@ class _Narrowing:
     def _search(self, partners: Partners, lookup: Rows, scope: Scope) -> Rows:
         """Plan a read of the partners. It yields the first table's part of each row that they can match."""
         aside, compiler = self.planner.aside(self._metered), self.planner.compiler
-        joined = reduce(partial(Join, "inner"), partners.sources)
+        joined = Chain((*partners.sources,)).joined(range(len(partners.sources)))
         found, inner = aside.ordered_source(
             joined, scope.nested(), (*partners.conditions,), (), may_stop=False
         )
@@ -174,12 +175,16 @@ class _Narrowing:
         return rows
 
     def _metered(self, found: Found, node: Source, scope: Scope, inner: Scope, wishes: Wishes) -> Found:
-        """Charge the documents of a table to the budget. A scan that cannot end within it does not begin."""
-        name, is_scan = table_of(node, scope) or "", not (found.access and found.access.fields)
+        """Charge the reads of a table to the budget. A read that is known to exceed it does not begin."""
+        name, access = table_of(node, scope) or "", found.access or Access()
+        is_joined = any(each.source for each in scope.levels[0])
 
         def rows(row: Row) -> Iterator[Row]:
             run, table = self._run(row), row[0].tables[name]
-            if not isinstance(table, Table) or (is_scan and table.size > run.left):
+            run.spend(LOOKUP_DOCUMENTS * is_joined)
+            if not isinstance(table, Table) or (not access.fields and table.size > run.left):
+                raise _GiveUp
+            if not is_joined and entries_up_to(table, access, row, run.left + 1) == run.left + 1:
                 raise _GiveUp
             for each in found.rows(row):
                 run.spend(1)
@@ -207,14 +212,21 @@ class _Narrowing:
     def _rows(self, planned: Rows, access: Access, name: str, is_short: bool, row: Row) -> Iterator[Row]:
         table, seen = row[0].tables[name], set[str]()
         most = self.least + table.size // LOOKUP_DOCUMENTS if isinstance(table, Table) else 0
-        rest: Iterator[Row] = chain.from_iterable(
-            map(planned, [row])
-        )  # It reads nothing before it is needed.
+        # The planned path must not enter the read set before it is needed.
+        rest: Iterator[Row] = chain.from_iterable(map(planned, [row]))
         if access.fields and not self.writes:
             page = [*islice(rest, PEEKED_DOCUMENTS)]
             rest, most = chain(page, rest), most if len(page) == PEEKED_DOCUMENTS else 0
         budget = min(self.least, most) if is_short else most
-        while (found := self._attempt(row, budget)) is None and budget < most:
+
+        def allowed(budget: int) -> int:
+            """An attempt may read half as much as the planned search."""
+            is_counted = budget and access.fields and not self.writes
+            return (
+                (entries_up_to(table, access, row, 2 * budget) or 2 * budget) // 2 if is_counted else budget
+            )
+
+        while (found := self._attempt(row, allowed(budget))) is None and budget < most:
             for each in islice(rest, budget - len(seen)):
                 seen.add(each[-1])
                 yield each
