@@ -15,6 +15,7 @@ import weakref
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, nullcontext
 from dataclasses import dataclass, fields, replace
+from functools import lru_cache
 from operator import attrgetter
 from types import TracebackType
 from typing import TYPE_CHECKING, cast
@@ -78,6 +79,8 @@ _ELSEWHERE = (
 
 _PASSES_SOON = (*_ELSEWHERE, "leader-not-ready", "outcome-unknown")
 """Errors that clear once a leader is elected: in tenths of a second, though Retry-After is at least 1 s."""
+
+_URLS_KEPT = 32
 
 _CHECK_INCOMPLETE = "check-incomplete"
 _CHECK_PARTS_MAX = 1_000
@@ -182,7 +185,13 @@ class Request:
         )
 
     def url(self, endpoint: str) -> URL:
-        return URL(endpoint + self.path, encoded=True).with_query(self.query)
+        return _url(endpoint + self.path, *(self.query or {}).items())
+
+
+@lru_cache(_URLS_KEPT)
+def _url(address: str, *query: tuple[str, str]) -> URL:
+    """A URL keeps the parts that aiohttp has asked for, so a repeated request costs less."""
+    return URL(address, encoded=True).with_query(query)
 
 
 _members_of = attrgetter(*[each.name for each in fields(Request)])
