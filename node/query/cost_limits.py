@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import fields
 from decimal import Decimal
@@ -62,6 +63,7 @@ NUMBER_DIGITS_MAX = 40
 
 _NUMBER_MAX = 10**NUMBER_DIGITS_MAX
 _NUMBER_MIN = 1 / _NUMBER_MAX
+_is_like_long_number = re.compile(rf"\s*[+-]?(?:[\d.]{{{NUMBER_DIGITS_MAX}}}|[\d.]+[eE])").match
 _OF_FIXED_SIZE = frozenset((type(None), bool, Timestamp))
 
 _STATEMENTS = (tree.Select, tree.Insert, tree.Update, tree.Delete)
@@ -106,14 +108,15 @@ class ValueBudget:
         """
         rest = [value]
         for each in rest:
-            if type(each) in _OF_FIXED_SIZE or (type(each) is int and abs(each) < _NUMBER_MAX):
+            kind = type(each)
+            if kind in _OF_FIXED_SIZE or (kind is int and -_NUMBER_MAX < each < _NUMBER_MAX):
                 continue
-            if type(each) is Exact:
+            if kind is Exact:
                 each = each.whole
             if isinstance(each, str):
                 self._length -= len(each)
                 # A string can be read as a number when the other operand is a decimal.
-                if _may_be_long(each) and (number := decimal_in(each.strip())):
+                if _is_like_long_number(each) and (number := decimal_in(each.strip())):
                     _check_number(number)
             elif type(each) is dict:
                 self._length -= sum(map(len, filter(None, each)))
@@ -133,13 +136,9 @@ class ValueBudget:
         self._values -= len(rest)
 
 
-def _may_be_long(number: str) -> bool:
-    return len(number) > NUMBER_DIGITS_MAX or "e" in number or "E" in number
-
-
 def _check_number(number: float | Decimal) -> None:
     if isinstance(number, Decimal):
-        if number.is_finite() and not _may_be_long(Decimal.__str__(number)):
+        if number.is_finite() and not _is_like_long_number(Decimal.__str__(number)):
             return
         exponent = number.as_tuple().exponent
         is_short = isinstance(exponent, int) and exponent >= -NUMBER_DIGITS_MAX

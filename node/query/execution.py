@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import lru_cache, partial
+from itertools import islice
 from math import inf
 from time import monotonic
 from typing import NamedTuple
@@ -17,11 +18,12 @@ from node import limits
 from node.query.canonical_rows import canonical_pieces, check_repeatable
 from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
+from node.query.counted_pages import IndexMissing
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
 from node.query.missed import MissedFieldCheck
 from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, SkipNumbers, TakeNumbers
 from node.query.postgres import PostgresMetadata, check_repeatable_postgres, prepare_postgres, with_sqlstate
-from node.query.reading import IndexMissing, Page, ReadPages, Tables, Wanted, entry_of
+from node.query.reading import Page, ReadPages, Tables, Wanted, entry_of
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, TRANSACTION_ROWS_ASSURED
 from stele.format.names import check_document_key
@@ -36,10 +38,10 @@ from stele.query.plan.statement import Plan, past_sources, plan
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.other_databases import instead_of_renaming
-from stele.query.syntax.schema import SchemaChange, Table
+from stele.query.syntax.schema import SchemaChange, Table, create_index
 from stele.query.syntax.templates import TEMPLATE_LITERALS
 from stele.query.syntax.tokens import may_read_past, without_literals
-from stele.query.values.answers import may_have_long_number, portable, types_of
+from stele.query.values.answers import may_have_long_number, plain_lines, portable, types_of
 from stele.query.values.model import MISSING, Value
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration, Field
@@ -52,6 +54,7 @@ from stele.wire.problem_rules import ANSWER_RULE
 
 _LESS = "select less, page it with ORDER BY, LIMIT and OFFSET"
 
+ROWS_ENCODED_AT_ONCE = 32
 ROWS_AT_ONCE_SIZE_BYTES = 64 << 10
 ROWS_AT_ONCE_S = 0.05
 """How long result rows may wait in a batch. The batch is sent earlier when it reaches
@@ -208,12 +211,15 @@ def execute(
         return Answer(msgspec.json.encode(postgres.description))
     found = _RowBatcher(ask, values, send, b"" if postgres is None else postgres.columns_line)
     context = context_of(ask)
-    missed = MissedFieldCheck(paths, context.warn)
+    warns_by_pages = any("." in ".".join(each) for each in paths)
+    # Replicas of 0.8.0 must sign the same warnings.
+    may_miss = paths and (warns_by_pages or planned.past_tables) and not ask.is_cosigned
+    missed = MissedFieldCheck(paths, context.warn) if may_miss else None
 
     def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
         found.send()
         pages = read_pages(wanted)
-        if paths and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.
+        if missed is not None:
             for request, page in zip(wanted, pages, strict=False):
                 missed.examine(request, page)
         return pages
@@ -233,12 +239,10 @@ def execute(
             change = with_initial_values(change, context, ask.postgres.time_zone)
         return Answer(found.take(), schema_change=change, tag=tag(0))
     lacking = {
-        each.table: each.missing_index
+        each.table: create_index(each.table, each.wanted)
         for each in planned.readings
-        if each.missing_index and (postgres is not None or not _wants_initials(each, tables))
+        if each.wanted and not ask.scans and (postgres is not None or not _wants_initials(each, tables))
     }
-    if ask.scans:
-        lacking = {}
     if lacking:
         send(Lacks([*lacking.values()]))
     if postgres is not None and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.
@@ -262,7 +266,7 @@ def execute(
         read_ahead,
         prefers_speed=prefers_speed,
         is_cosigned=ask.is_cosigned,
-        warns_by_pages=any("." in ".".join(each) for each in paths),  # See MissedFieldCheck.
+        warns_by_pages=warns_by_pages,
         warn_of_erasure=context.warn,
         fills=postgres is not None,
     )
@@ -305,8 +309,7 @@ def execute(
                 send(Rows(found.take() + piece))
             lines = b""
         else:
-            for value in rows:
-                found.add(value)
+            found.add_all(rows)
             lines = found.take()
         warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
         if planned.past_tables and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.
@@ -327,6 +330,7 @@ def execute(
     except _TooLarge as error:
         return Refusal("query-too-large", str(error))
     finally:
+        readers.clear()  # They refer to `readers`, and the cycle would keep the request until a collection.
         send(Read(_observed(planned.readings, readers)))
 
 
@@ -396,17 +400,23 @@ class _RowEncoder:
     """Encodes result rows in the line format of `messages.Rows`, without the line feeds."""
 
     def __init__(self, ask: StatementRequest, values: Codec) -> None:
-        self._values = values
+        self._values, self._is_json = values, ask.codec == "json"
         self._types: Types = None
         # Only declarations give types, and looking for them takes time. The past may have had declarations.
         is_declared = any(each.declaration is not None for each in ask.tables)
         self._is_typed = is_declared or may_read_past(ask.statement)
         self._is_exact = ask.reads_all_digits
-        has_types = ask.codec == "json" and ask.postgres is None and (self._is_typed or not self._is_exact)
-        self.of: Callable[[Value], bytes] = self._with_types if has_types else values.row
+        self._has_types = self._is_json and ask.postgres is None and (self._is_typed or not self._is_exact)
 
-    def _with_types(self, value: Value) -> bytes:
+    def of_plain(self, rows: list[Value]) -> bytes | None:
+        """Encode rows in one call, with line feeds; None if they need `of`."""
+        lines = plain_lines(rows) if self._is_json and self._types is None else None
+        return None if lines is None or (not self._is_exact and may_have_long_number(lines)) else lines
+
+    def of(self, value: Value) -> bytes:
         before, row = self._types, self._values.row(value)
+        if not self._has_types:
+            return row
         if not self._is_exact and may_have_long_number(row):
             row, self._types = self._values.row(value := portable(value)), types_of(value)
         else:
@@ -422,7 +432,8 @@ class _RowBatcher:
         self._head = head
         self._rows_max = inf if ask.rows_max is None else ask.rows_max
         self._size_bytes_max = inf if ask.size_bytes_max is None else ask.size_bytes_max
-        self._line_of = values.row if ask.is_cosigned else _RowEncoder(ask, values).of
+        self._encoder = _RowEncoder(ask, values)
+        self._line_of = values.row if ask.is_cosigned else self._encoder.of
         self._less = _LESS if ask.is_cosigned else f"{_LESS}, or have it streamed"
         self._send = send
         self._waiting: list[bytes] = []
@@ -448,13 +459,38 @@ class _RowBatcher:
             raise _PageFull(f"the answer has more than {self._size_bytes_max} bytes: {self._less}")
         return row
 
-    def add(self, value: Value) -> None:
-        """Add a row. Raises _TooLarge."""
-        row = self._line(value)
+    def add_all(self, values: Iterable[Value]) -> None:
+        """Add rows, several at a time unless they are streamed. Raises _TooLarge."""
+        rest, rows = iter(values), list[Value]()
+        if self._rows_max == inf:
+            return self._add_each(rest)
+        while True:
+            try:
+                rows.extend(islice(rest, ROWS_ENCODED_AT_ONCE))
+            finally:  # An answer that is too large fails before the error of a later row.
+                self._add_together(rows)
+            if len(rows) < ROWS_ENCODED_AT_ONCE:
+                return None
+            rows.clear()
+
+    def _add_together(self, rows: list[Value]) -> None:
+        lines = self._encoder.of_plain(rows)
+        room_bytes = min(ROWS_AT_ONCE_SIZE_BYTES, self._size_bytes_max - self._size_bytes)
+        if lines is None or len(lines) > room_bytes or self.rows + len(rows) > self._rows_max:
+            self._add_each(rows)
+        else:
+            self.rows, self._size_bytes = self.rows + len(rows), self._size_bytes + len(lines)
+            self._buffer(lines[:-1])
+
+    def _add_each(self, values: Iterable[Value]) -> None:
+        for value in values:
+            self._buffer(self._line(value))
+
+    def _buffer(self, lines: bytes) -> None:
         if not self._waiting:
             self._waiting_since_s = monotonic()
-        self._waiting.append(row)
-        self._waiting_size_bytes += len(row)
+        self._waiting.append(lines)
+        self._waiting_size_bytes += len(lines)
         waited_s = monotonic() - self._waiting_since_s
         if self._waiting_size_bytes > ROWS_AT_ONCE_SIZE_BYTES or waited_s > ROWS_AT_ONCE_S:
             self.send()

@@ -1,21 +1,18 @@
-"""The worker's access to tables: it requests documents from the node in pages."""
+"""A statement's tables, which read their documents in pages: from storage, or through a worker's pipe."""
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
+from typing import NamedTuple
 
-from msgspec.json import encode
 from msgspec.structs import replace
 
 from node import limits
 from node.query.changes import read_changes
 from node.query.codec import Codec, JsonCodec
+from node.query.counted_pages import CountedPages
 from node.query.pages import (
-    Between,
-    ByIndex,
-    ByKey,
     CountEntries,
     GroupTotals,
     HasTarget,
@@ -27,7 +24,6 @@ from node.query.pages import (
     Total,
     WalkChanges,
     WatchRanges,
-    WithoutDropped,
 )
 from node.query.pages import Page as Page
 from node.query.pages import ReadPages as ReadPages
@@ -47,7 +43,7 @@ from stele.query.values.projection import WHOLE, Paths, Projection, below
 from stele.query.values.ranges import Range
 from stele.query.values.static_types import CHANGE
 from stele.rules.index_layout import Layout, layout_of
-from stele.rules.initial_values import filled, initial_values
+from stele.rules.initial_values import initial_values
 from stele.rules.sql import Sql
 from stele.rules.table import TableEntry
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
@@ -73,8 +69,16 @@ def entry_of(past: Past, read_pages: ReadPages, *, by_label: bool) -> TableEntry
     return page.entry
 
 
-class IndexMissing(Exception):
-    """The table is too large for a scan that an index would avoid."""
+class _Source(NamedTuple):
+    """A table, or its past, with its `projected` forms. `size` and `is_counted` are as in `Documents`."""
+
+    wanted: Scan
+    schema: Table
+    sql: Sql | None
+    indexes: _Indexes
+    size: int
+    is_counted: bool
+    projected: dict[Projection, Documents]
 
 
 class Tables(dict[str | Past, Documents]):
@@ -107,20 +111,14 @@ class Tables(dict[str | Past, Documents]):
         """
         super().__init__()
         self._ask = read_pages
-        self._link = Link(self._read_pages, read_ahead, values)
-        self._missing_indexes = missing_indexes
-        self._scanned_max = scanned_max
-        self._warn = warn
+        self._pages = CountedPages(read_pages, missing_indexes, scanned_max, warn)
+        self._link = Link(self._pages.read_pages, read_ahead, values)
         self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
         self._fills = fills
         self._former: dict[Past, Sql | None] = {}
         self._is_cosigned, self._keeps_pages = is_cosigned, is_cosigned or warns_by_pages
-        self._scanned: Counter[str] = Counter()
-        self._taken_keys: dict[str, set[str]] = defaultdict(set)
-        self.documents_read: Counter[tuple[str, str | None]] = Counter()
-        """Documents read, by table and index."""
-
+        self.documents_read = self._pages.documents_read
         self._schemas = {each.name: each for each in found}
         for each in found:
             self[each.name] = self._documents(Scan(each.name), each.documents, is_counted=each.is_counted)
@@ -148,14 +146,6 @@ class Tables(dict[str | Past, Documents]):
         found.has_field = lambda name, is_in: is_in(dict.fromkeys(CHANGE.fields))
         return found
 
-    def _read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
-        pages = self._ask(wanted)
-        for each, page in zip(wanted, pages, strict=False):
-            self._count(each, page.count + (page.skipped if isinstance(each, Scan) else 0))
-            if page.is_key_taken and isinstance(each, ByKey):
-                self._taken_keys[each.table].add(each.key)
-        return pages
-
     def _sql_of(self, schema: Table, past: Past | None) -> Sql | None:
         """The properties that a table's documents are read with. Revisions stay as they are stored."""
         if past is None:
@@ -167,105 +157,61 @@ class Tables(dict[str | Past, Documents]):
             self._former[past] = None if entry is None else entry.sql
         return self._former[past]
 
-    def _read_filled(self, sql: Sql | None, wanted: Sequence[Wanted]) -> Sequence[Page]:
-        return [
-            replace(page, documents=[(key, filled(sql, payload)) for key, payload in page.documents])
-            for page in self._read_pages(wanted)
-        ]
-
-    def _read_current(self, scan: Scan, names: frozenset[str], wanted: Sequence[Wanted]) -> Sequence[Page]:
-        """Read pages without the old values of the dropped columns with these names."""
-        pages, marks = [*self._read_pages(wanted)], [encode(each) + b":" for each in names]
-        past = scan.past if isinstance(scan.past, Snapshot) else None
-        for place, page in enumerate(pages):
-            if keys := [key for key, payload in page.documents if any(each in payload for each in marks)]:
-                (current,) = self._ask([WithoutDropped(scan.table, keys, names, past)])
-                pages[place] = replace(page, documents=[*dict(page.documents + current.documents).items()])
-        return pages
-
-    def _count(self, wanted: Wanted, count: int) -> None:
-        """Count documents read. Warn or raise IndexMissing if a missing index makes a scan too long."""
-        self.documents_read[wanted.table, wanted.index if isinstance(wanted, ByIndex) else None] += count
-        if wanted.table not in self._missing_indexes or self._scanned_max is None or not _reads_all(wanted):
-            return
-        before = self._scanned[wanted.table]
-        self._scanned[wanted.table] += count
-        if not before <= self._scanned_max < before + count:
-            return
-        table, index = wanted.table, self._missing_indexes[wanted.table]
-        if self._warn is None:
-            raise IndexMissing(
-                f"table {table!r} has more than {self._scanned_max} documents, too many to scan "
-                f"without an index: {index}"
-            )
-        self._warn(
-            f"the query scans more than {self._scanned_max} documents of table {table!r}, which an index "
-            f"would avoid: {index}"
-        )
-
     def _documents(self, wanted: Scan, size: int = 0, *, is_counted: bool = False) -> Documents:
         schema = self._schemas.get(wanted.table) or Table.new(wanted.table)
-        indexes = _Indexes(schema, self._ask, wanted.past)
-        tables: dict[Projection | None, Documents] = {}
-        sql = self._sql_of(schema, wanted.past)
-        dropped = () if sql is None or self._fills else sql.dropped
-        link = self._link
-        if self._fills and initial_values(sql):
-            link = link._replace(read_pages=partial(self._read_filled, sql))
+        sql, indexes = self._sql_of(schema, wanted.past), _Indexes(schema, self._ask, wanted.past)
+        return self._table(_Source(wanted, schema, sql, indexes, size, is_counted, {}), None)
 
-        def unwatched(projection: Projection | None) -> Documents:
-            found = self._documents(replace(wanted, is_watched=False), size, is_counted=is_counted)
-            return found.projected(projection) if projection and found.projected else found
+    def _projected(self, source: _Source, projection: Projection) -> Documents:
+        if projection not in source.projected:
+            source.projected[projection] = self._table(source, projection)
+        return source.projected[projection]
 
-        def table(projection: Projection | None) -> Documents:
-            if projection in tables:
-                return tables[projection]
-            names = frozenset(
-                [each for each in dropped if below(projection.used if projection else WHOLE, each)]
-            )
-            own = link._replace(read_pages=partial(self._read_current, wanted, names)) if names else link
-            reader = TableReader(wanted, own, schema.declaration, indexes, projection)
-            found = tables[projection] = IndexedTable(
-                reader.all,
-                reader.one,
-                reader.within,
-                size,
-                is_counted=is_counted,
-                total=indexes.total,
-                subtotals=indexes.subtotals,
-            )
-            found.indexes, found.is_large = indexes, schema.documents > KEPT_DOCUMENTS_MAX
-            found.count_entries = indexes.count_entries
-            found.is_watched, found.unwatched = wanted.is_watched, partial(unwatched, projection)
-            if not self._is_cosigned:
-                found.revisions, found.keys = reader.revisions, reader
-            if not self._keeps_pages:
-                reader.expect(INDEX_FIRST_PAGE_ROWS)
-                found.expect, found.in_period = reader.expect, reader.in_period
-                found.count_up_to = indexes.count_up_to if wanted.past is None else None
-                # A search by bytes would miss initial values.
-                found.containing = reader.containing if self._prefers_speed and link is self._link else None
-            if self._prefers_speed:
-                found.in_any_order = reader.in_any_order
-            if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
-                found.lookups_max = max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS)
-            found.has_key = lambda key: self._ask([HasTarget(wanted.table, key)])[0].has_key
-            found.has_field = reader.has_field
-            found.taken_keys = self._taken_keys[wanted.table]
-            if isinstance(self._link.values, JsonCodec):
-                found.projected = table
-            return found
+    def _unwatched(self, source: _Source, projection: Projection | None) -> Documents:
+        wanted = replace(source.wanted, is_watched=False)
+        found = self._documents(wanted, source.size, is_counted=source.is_counted)
+        return found.projected(projection) if projection and found.projected else found
 
-        return table(None)
-
-
-def _reads_all(wanted: Wanted) -> bool:
-    """Whether a request belongs to a full scan of a table's current documents, directly or by index."""
-    if isinstance(wanted, ByIndex):
-        return not (wanted.low or wanted.high or wanted.past)
-    if isinstance(wanted, Between):
-        return wanted.is_scan and not wanted.past
-    return isinstance(wanted, Scan) and not (wanted.prefix or wanted.past)
+    def _table(self, source: _Source, projection: Projection | None) -> Documents:
+        wanted, schema, sql, indexes, size, is_counted, _ = source
+        link, is_filled = self._link, self._fills and initial_values(sql)
+        if is_filled:
+            link = link._replace(read_pages=partial(self._pages.read_filled, sql))
+        elif sql is not None and sql.dropped and not self._fills:
+            used = projection.used if projection else WHOLE
+            if names := frozenset([each for each in sql.dropped if below(used, each)]):
+                link = link._replace(read_pages=partial(self._pages.read_current, wanted, names))
+        reader = TableReader(wanted, link, schema.declaration, indexes, projection)
+        found = IndexedTable(
+            reader.all,
+            reader.one,
+            reader.within,
+            size,
+            is_counted=is_counted,
+            total=indexes.total,
+            subtotals=indexes.subtotals,
+        )
+        found.indexes, found.is_large = indexes, schema.documents > KEPT_DOCUMENTS_MAX
+        found.count_entries = indexes.count_entries
+        found.is_watched, found.unwatched = wanted.is_watched, partial(self._unwatched, source, projection)
+        if not self._is_cosigned:
+            found.revisions, found.keys = reader.revisions, reader
+        if not self._keeps_pages:
+            reader.expect(INDEX_FIRST_PAGE_ROWS)
+            found.expect, found.in_period = reader.expect, reader.in_period
+            found.count_up_to = indexes.count_up_to if wanted.past is None else None
+            # A search by bytes would miss initial values.
+            found.containing = reader.containing if self._prefers_speed and not is_filled else None
+        if self._prefers_speed:
+            found.in_any_order, reader.has_read_set = reader.in_any_order, False
+        if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
+            found.lookups_max = max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS)
+        found.has_key = lambda key: self._ask([HasTarget(wanted.table, key)])[0].has_key
+        found.has_field = reader.has_field
+        found.taken_keys = self._pages.taken_keys[wanted.table]
+        if isinstance(link.values, JsonCodec):
+            found.projected = partial(self._projected, source)
+        return found
 
 
 class _Indexes:

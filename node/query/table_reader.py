@@ -166,6 +166,7 @@ class TableReader(Pager):
         self._first_members = wanted.members
         if projection is not None and isinstance(past, History):
             self._first_members = members_in(projection.first)
+        self.has_read_set = True
         self._revisions = self._completed = 0
         """How many revisions the last history page had, and for how many the query read on-demand fields."""
 
@@ -196,7 +197,7 @@ class TableReader(Pager):
                 spend(page.count + page.skipped)
 
     def watch(self, wanted: Sequence[Range]) -> None:
-        if self._wanted.past is None:
+        if self._wanted.past is None and self.has_read_set:
             found = filter(None, map(keys_of, wanted))
             # No key lies between a bound that is longer than a key and its start.
             watched = tuple(

@@ -448,7 +448,11 @@ class StatementReads:
                 continue
             if given.table in INFORMATION_SCHEMA or not self._may_read(table_name(given.table)):
                 continue
-            each = await self._mirrors.in_ledger(given) if isinstance(given, Snapshot) else given
+            each = (
+                await self._mirrors.in_ledger(given)
+                if isinstance(given, Snapshot) and given.moment
+                else given
+            )
             # A query that needs no document of a source succeeds even if its table or moment does not exist.
             with suppress(TableUnknown, BlockUnknown, NotPast, TimeAhead):
                 table, since = each.table, None

@@ -107,7 +107,7 @@ def _used_by(statement: str, schema: _Schema) -> set[str] | None:
         return None
     if (command := _command(text)) is None:
         return None
-    words = {*_words(text), *_words_with_hyphens(text)}
+    words = _words(text) + _words_with_hyphens(text) if "-" in text else _words(text)
     names = {name for word in schema.names.keys() & words for name in schema.names[word]}
     if command[1] == "select":
         return names

@@ -1,6 +1,8 @@
 """Cheap statements in the node's process: which qualify, their bounds, and that a worker answers the same."""
 
 import asyncio
+import gc
+import weakref
 from contextlib import nullcontext
 from decimal import Decimal
 from itertools import count
@@ -14,16 +16,19 @@ from msgspec.structs import replace
 from node.ledger.reads import Reads
 from node.problems import Problem
 from node.query import in_node, node_plans
+from node.query.codec import JsonCodec
 from node.query.cost_limits import cheap_names
-from node.query.execution import prepare
-from node.query.messages import Postgres, StatementRequest
+from node.query.execution import execute, prepare
+from node.query.messages import Answer, Postgres, Refusal, Rows, StatementRequest
 from node.query.pages import ByKey, SurveyIndex, TakeNumbers, WatchRanges
 from node.query.reading import Page
 from node.service.query_workers import QueryWorkers
 from node.service.statement_runs import run_whole
 from stele.qldb.ion import read_text, write_binary
 from stele.query.errors import EvaluationFailed
+from stele.query.plan.statement import Plan
 from stele.query.syntax.schema import Index, Table
+from stele.query.values.decimals import DeclaredDecimal
 from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration, Field
 from stele.rules.field_notes import Identity
@@ -290,3 +295,54 @@ def test_planning_in_the_node_and_its_caches_are_bounded(monkeypatch):
     assert 45 <= len(planned) <= 52
     assert 0 < cheap.plans._names.size_bytes <= 5_000
     assert 0 < cheap.plans._plans.size_bytes <= 200_000
+
+
+def rows_of(values, **options):
+    """The lines or the refusal of a query that finds these values, without a worker."""
+    ask = replace(asked("SELECT VALUE 1"), **options)
+
+    def rows(*_):
+        for each in values:
+            if isinstance(each, Exception):
+                raise each
+            yield each
+
+    with patch.object(Plan, "rows", rows):
+        prepared, sent = prepare(ask.statement, TABLES, "json", False), []
+        found = execute(ask, prepared, TABLES, JsonCodec(), None, sent.append)
+    if isinstance(found, Refusal):
+        return found.message
+    return b"".join([each.lines for each in (*sent, found) if isinstance(each, Rows | Answer)])
+
+
+@pytest.mark.parametrize("reads_all_digits", [False, True])
+def test_rows_that_are_encoded_together_equal_those_of_a_stream(reads_all_digits):
+    plain = [{"n": number, "s": "a\tb\n", "b": None} for number in range(40)]
+    for odd in ({"n": 2.0}, {"n": 2**60}, {"n": DeclaredDecimal("1.50")}, {"n": [1]}, 7, {"s": "x" * 70_000}):
+        for place in (0, 31, 32, 40):
+            values = [*plain[:place], odd, *plain]
+            streamed = rows_of(values, reads_all_digits=reads_all_digits, rows_max=None)
+            assert rows_of(values, reads_all_digits=reads_all_digits) == streamed
+    with patch.object(JsonCodec, "row", side_effect=AssertionError):
+        assert rows_of(plain, reads_all_digits=reads_all_digits).count(b"\n") == 40
+
+
+def test_the_limits_of_an_answer_are_exact_and_precede_a_later_error():
+    values = [{"n": 1}] * 5
+    assert rows_of(values, rows_max=5, size_bytes_max=40) == b'{"n":1}\n' * 5
+    for later in ([], [EvaluationFailed("later")]):
+        assert "more than 4 rows" in rows_of(values + later, rows_max=4)
+        assert "more than 39 bytes" in rows_of(values + later, size_bytes_max=39)
+
+
+async def test_a_run_in_the_node_is_freed_without_the_garbage_collector(node):
+    await node.run(ask := asked("SELECT * FROM t WHERE n > ? ORDER BY n LIMIT 5", 1))
+    pages = Pages(lambda wanted: Page([("a", b'{"n":5}')]))
+    alive = weakref.ref(pages)
+    gc.disable()
+    try:
+        await run_whole(node.workers, pages, ask)
+        del pages
+        assert (alive(), node.in_worker) == (None, 1)
+    finally:
+        gc.enable()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from decimal import Decimal
+from itertools import chain
 from typing import Any
 
 import msgspec
@@ -20,6 +21,7 @@ from stele.rules.declaration import Declaration, Field, field_named, quoted
 from stele.rules.documents import rules_of
 
 _UNTYPED = frozenset((str, int, float, bool, type(None)))
+_PLAIN = _UNTYPED - {float}
 _SHOWN_LENGTH_MAX = 64
 _DIGITS_AS_ZEROS = bytes.maketrans(b"123456789.", b"0" * 10)
 _LONG_NUMBER = b"0" * len(str(INTEGER_MAX))
@@ -46,6 +48,7 @@ def beyond_json(value: object) -> object:
 
 
 _encode = msgspec.json.Encoder(enc_hook=beyond_json, decimal_format="number").encode
+_encode_lines = msgspec.json.Encoder().encode_lines
 
 
 def json_of(value: Value) -> bytes:
@@ -53,6 +56,17 @@ def json_of(value: Value) -> bytes:
     if type(value) is dict and float in map(type, value.values()):
         value = {name: as_whole(each) if type(each) is float else each for name, each in value.items()}
     return _encode(as_whole(value) if type(value) is float else value)
+
+
+def plain_lines(rows: list[Value]) -> bytes | None:
+    """Encode rows in one call, each with a line feed.
+
+    None unless all are objects of texts, integers, booleans and nulls, which have no types to name.
+    """
+    if {*map(type, rows)} != {dict}:
+        return None
+    is_plain = _PLAIN.issuperset(map(type, chain.from_iterable(map(dict.values, rows))))
+    return _encode_lines(rows) if is_plain else None
 
 
 def may_have_long_number(row: bytes) -> bool:
