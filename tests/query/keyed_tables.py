@@ -119,7 +119,7 @@ class KeyedTables:
         return key, document
 
     def _changed(self, seen, *, may_dangle):
-        """An insert, update or delete, as (table, key, document or None)."""
+        """An insert, update or delete, as (table, key, document or None). `may_dangle` lets parents go."""
         table = self.dice.choice("abbc")
         by_number = {each[IDS[table]]: key for key, each in seen[table].items()}
         number = self.dice.choice(
@@ -128,10 +128,7 @@ class KeyedTables:
         key, document = self._row(table, number, seen)
         if number not in by_number:
             return table, key, document
-        is_parent = table == "a" and any(
-            each.get(field) == number for child, field in PARENTS.items() for each in seen[child].values()
-        )
-        if key != by_number[number] or (self.dice.random() < 0.3 and (may_dangle or not is_parent)):
+        if key != by_number[number] or (self.dice.random() < 0.3 and (may_dangle or table != "a")):
             return table, by_number[number], None
         return table, key, document
 

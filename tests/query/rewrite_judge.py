@@ -36,17 +36,20 @@ from tests.storage.driver import LEDGER
 
 STATEMENTS_PER_SEED = 40
 _SMALL_BUDGETS = {
-    "ordered_reading.ORDERED_KEYS_MIN": (4, 256),
-    "ordered_reading.ORDERED_KEY_DOCUMENTS": (1, 32),
-    "ordered_reading.ORDERED_KEY_ENTRIES": (1,),
-    "ordered_reading.WANTED_ROW_DOCUMENTS": (1, 8),
-    "rewrites.counted_choice.ROUNDS": (((2, 16), (5, 64)), ((1, 4), (3, 64))),
-    "rewrites.counted_choice.UNCOUNTED_DOCUMENTS": (2,),
-    "rewrites.limit_before_join.PASS_GROWTH": (2,),
-    "rewrites.narrowed_join.BUDGET_DOCUMENTS_MIN": (2, 8, 256),
-    "rewrites.narrowed_join.PEEKED_DOCUMENTS": (2,),
+    "node.service.written_revisions.COST_AT_ONCE": (2, 256),
+    "node.service.written_revisions.SEARCH_COST_MIN": (1, 32, 1_000),
+    "stele.query.plan.key_prefixes.LISTED_INTEGERS_MAX": (2, 100),
+    "stele.query.plan.ordered_reading.ORDERED_KEYS_MIN": (4, 256),
+    "stele.query.plan.ordered_reading.ORDERED_KEY_DOCUMENTS": (1, 32),
+    "stele.query.plan.ordered_reading.ORDERED_KEY_ENTRIES": (1,),
+    "stele.query.plan.ordered_reading.WANTED_ROW_DOCUMENTS": (1, 8),
+    "stele.query.plan.rewrites.counted_choice.ROUNDS": (((2, 16), (5, 64)), ((1, 4), (3, 64))),
+    "stele.query.plan.rewrites.counted_choice.UNCOUNTED_DOCUMENTS": (2,),
+    "stele.query.plan.rewrites.limit_before_join.PASS_GROWTH": (2,),
+    "stele.query.plan.rewrites.narrowed_join.BUDGET_DOCUMENTS_MIN": (2, 8, 256),
+    "stele.query.plan.rewrites.narrowed_join.PEEKED_DOCUMENTS": (2,),
 }
-"""Constants of stele.query.plan, and values with which small tables reach what only large ones would."""
+"""Constants, and values with which small tables reach what only large ones would."""
 _PAIR = re.compile("«(.*?)¦(.*?)»")
 _TABLE, _NUMBER = re.compile(r"⟦(\w+)⟧"), re.compile(r"⟨(\d+)⟩")
 
@@ -107,7 +110,7 @@ def tables_of(seed):
 def small_budgets(dice):
     with ExitStack() as stack:
         for name, values in _SMALL_BUDGETS.items() if dice.random() < 0.8 else ():
-            stack.enter_context(patch(f"stele.query.plan.{name}", dice.choice(values)))
+            stack.enter_context(patch(name, dice.choice(values)))
         yield
 
 
@@ -274,7 +277,7 @@ def judge_conflicts(seeds):
 
 
 def _is_overtaken(seed, tables, findings, statement, case, transaction, before):
-    after = _comparable(case.run(tables, frozenset()).answer, statement)
+    after = _comparable(case.run(tables, REWRITES).answer, statement)
     if isinstance(after, Refusal) or after[0] == before[0]:
         return False
     driver = tables.driver

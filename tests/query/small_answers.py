@@ -207,7 +207,7 @@ class Shapes:
         if self.chance(0.2):
             return text
         first = first or self.dice.sample(source.columns, self.pick(0, 1, 1, 1, 1, 2))
-        self._is_sorted, self._has_ties = True, bool(first) and self.chance(0.25)
+        self._is_sorted, self._has_ties = True, bool(first) and self.chance(0.35)
         order = self.order(first, [] if self._has_ties else source.unique)
         return f"{text} ORDER BY {order}{self.limit() if self.chance(0.9) else ''}"
 
@@ -261,7 +261,7 @@ class Shapes:
         )
         totals = [f"COUNT({name(child.columns[0])})", self.pick("COUNT(*)", f"SUM({name(child.columns[2])})")]
         having = f" HAVING {totals[0]} > ⟨{self.pick(0, 2)}⟩" if self.chance(0.25) else ""
-        order = self.pick("", "", "", "", f"{totals[0]}, ") + self.order([], parent.unique)
+        order = self.pick("", "", "", "", f"{totals[0]}, ", f"{totals[1]}, ") + self.order([], parent.unique)
         self._is_sorted = True
         return (
             f"SELECT {_listed([*map(name, keys), *totals])} FROM {source.text}{self.where(source, 0, 0, 1)} "
@@ -352,7 +352,7 @@ class Shapes:
 
     def history(self):
         self._reads_history, table = True, self.pick(*"abbc")
-        block = "«h.blockAddress.sequenceNo¦(h.\"blockAddress\" ->> 'sequenceNo')::bigint»"
+        block = 'h.«blockAddress.sequenceNo¦"blockAddress"."sequenceNo"»'
         time, field = 'h.metadata.«txTime¦"txTime"»', f"h.data.{IDS[table]}"
 
         def term():

@@ -2,6 +2,7 @@
 
 import pytest
 
+from stele.query.bind.dialect import Rewrite
 from tests.query.rewrite_judge import judge, judge_conflicts
 
 
@@ -21,6 +22,7 @@ def test_answers_are_the_same_with_and_without_rewrites():
 def test_answers_are_the_same_without_each_rewrite():
     check(findings := judge(range(2, 12)))
     assert findings.counts["refused"] < 0.2 * findings.counts["statements"]
+    assert not [each for each in Rewrite if not findings.effects[each]], "these rewrites never changed a plan"
     assert findings.left_out < 0.2 * findings.with_rows
 
 
