@@ -79,12 +79,9 @@ async def run(
             report(comparison_head("one node", [each.name for each in builds]))
             figures = await take_turns(builds, rounds, partial(_writer_p99_us, seconds=seconds))
             report(comparison(f"a steady writer beside pages of {sizes[0]:,} rows, p99 µs", figures))
-        if "executemany" in parts:
-            report(
-                head(f"{_BATCH_ROWS} rows", "build", "`executemany`, ms", "`INSERT`, ms", "ratio", texts=2)
-            )
-            for build in builds:
-                await _batches(build, seconds, report)
+        if "executemany" in parts:  # Not for other builds, whose nodes may be too old for this client.
+            report(head(f"{_BATCH_ROWS} rows", "`executemany`, ms", "`INSERT`, ms", "ratio"))
+            await _batches(builds[0], seconds, report)
 
 
 async def _in_stele(stack: AsyncExitStack, cluster: Cluster, address: str, name: str, size: int) -> Shop:
@@ -157,7 +154,7 @@ async def _batches(build: Build, seconds: float, report: Report) -> None:
         one_ms = await _median_ms(
             lambda: one(statement(mark, _BATCH_ROWS), [value for each in batch() for value in each]), seconds
         )
-        report(row(title, build.name, many_ms, one_ms, many_ms / one_ms))
+        report(row(title, many_ms, one_ms, many_ms / one_ms))
 
     await measure("psycopg 3", "%s", gateway.cursor().executemany, gateway.execute)
     with closing(sql.connect((await build.cluster.leader()).url, "small")) as connection:
