@@ -156,7 +156,9 @@ async def _batches(build: Build, seconds: float, report: Report) -> None:
         )
         report(row(title, many_ms, one_ms, many_ms / one_ms))
 
-    await measure("psycopg 3", "%s", gateway.cursor().executemany, gateway.execute)
+    for title, threshold in (("psycopg 3", 5), ("psycopg 3, preparing nothing", None)):  # 5 is its default.
+        gateway.prepare_threshold = threshold
+        await measure(title, "%s", gateway.cursor().executemany, gateway.execute)
     with closing(sql.connect((await build.cluster.leader()).url, "small")) as connection:
 
         def committed(method: Callable[..., object], *arguments: object) -> None:

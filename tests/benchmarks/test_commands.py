@@ -23,7 +23,7 @@ def test_the_help_describes_each_subject(flag):
         ("writes --seconds=0.3 --rounds=1 --documents=1000", 26),
         ("transfers --seconds=0.3 --rounds=1", 7),
         ("transfers --seconds=0.3 --rounds=1 --only=write, --provable --against=HEAD", 3),
-        ("queries --rows=1000 --orders 1000 2000 --seconds=0.1 --rounds=1", 45),
+        ("queries --rows=1000 --orders 1000 2000 --seconds=0.1 --rounds=1", 46),
         ("migrations --rows=1000 --rounds=1", 6),
         ("proofs --documents=2000 --samples=3", 21),
         ("recovery --documents=2000 --puts=1000 --seconds=0.3 --rounds=1 --against=HEAD", 8),
