@@ -602,9 +602,11 @@ class Transport:
             request.headers = {**(request.headers or {}), "Authorization": authorization}
         refusal: Exception | None = None
         tls_failure: aiohttp.ClientSSLError | None = None
-        for url in self.route.order(time.monotonic(), leader_last=request.leader_last):
+        urls = self.route.order(time.monotonic(), leader_last=request.leader_last)
+        send = self._send_watched if len(urls) > 1 else self._send
+        for url in urls:
             try:
-                response = await self._send(url, request, body)
+                response = await send(url, request, body)
             except retry.NEVER_CONNECTED as error:
                 self.route.failed(url, time.monotonic())
                 if isinstance(error, aiohttp.ClientSSLError):
@@ -654,24 +656,29 @@ class Transport:
                 self.timeout_s,
             )
 
+    async def _send_watched(
+        self, url: str, request: Request, body: AsyncIterator[bytes] | None
+    ) -> aiohttp.ClientResponse:
+        """As `_send`. Raises TimeoutError if the endpoint hangs while another one answers."""
+        async with asyncio.timeout(None) as patience:
+            with self._watched().over(url, patience):
+                return await self._send(url, request, body)
+
     async def _send(
         self, url: str, request: Request, body: AsyncIterator[bytes] | None
     ) -> aiohttp.ClientResponse:
-        """The response's head. Raises TimeoutError if the endpoint hangs while another one answers."""
-        watch = self._watched()
-        async with asyncio.timeout(None) as patience:
-            with watch.over(url, patience):
-                return await watch.session.request(
-                    request.method,
-                    request.url(url),
-                    data=body if body is not None else request.body,
-                    headers=request.all_headers(),
-                    allow_redirects=False,
-                    # Send a stream only after 100 Continue (RFC 9110 section 10.1.1), so that a refusal
-                    # arrives before the connection is full of unread lines.
-                    expect100=body is not None,
-                    middlewares=(sent_once,) if request.writes or request.step else None,
-                )
+        """Send a request, and return the response's head."""
+        return await self._watched().session.request(
+            request.method,
+            request.url(url),
+            data=body if body is not None else request.body,
+            headers=request.all_headers(),
+            allow_redirects=False,
+            # Send a stream only after 100 Continue (RFC 9110 section 10.1.1), so that a refusal arrives
+            # before the connection is full of unread lines.
+            expect100=body is not None,
+            middlewares=(sent_once,) if request.writes or request.step else None,
+        )
 
     def watching(
         self, response: aiohttp.ClientResponse, patience: asyncio.Timeout
