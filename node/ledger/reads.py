@@ -61,13 +61,13 @@ class Reads:
         return self._slices > 0
 
     @asynccontextmanager
-    async def slice(self) -> AsyncIterator[None]:
+    async def slice(self, rounds_per_ms: int = 1) -> AsyncIterator[None]:
         """Serialize blocking work of some milliseconds, and yield to other tasks after it.
 
         The next slice begins one iteration of the event loop later, plus one for each millisecond of work. So
         heartbeats and other requests run in between, however many clients request pages. One iteration is not
         enough: a write needs several, and libuv accepts one connection in each. Raises Overloaded when the
-        slice does not come in time.
+        slice does not come in time. `rounds_per_ms` replaces that rate while other slices wait.
         """
         self._slices += 1
         try:
@@ -79,7 +79,8 @@ class Reads:
         try:
             yield
         finally:
-            self._release_after(1 + int((time.perf_counter() - begun_s) * 1000))
+            took_ms = (time.perf_counter() - begun_s) * 1000
+            self._release_after(1 + int(took_ms * (rounds_per_ms if self._slices > 1 else 1)))
 
     async def _wait_for_slice(self) -> None:
         try:

@@ -38,7 +38,7 @@ from stele.query.plan.statement import Plan, past_sources, plan
 from stele.query.postgres.schema_steps import SchemaSteps
 from stele.query.syntax.declarations import creation_warnings
 from stele.query.syntax.other_databases import instead_of_renaming
-from stele.query.syntax.schema import SchemaChange, Table, create_index
+from stele.query.syntax.schema import SchemaChange, Table
 from stele.query.syntax.templates import TEMPLATE_LITERALS
 from stele.query.syntax.tokens import may_read_past, without_literals
 from stele.query.values.answers import may_have_long_number, plain_lines, portable, types_of
@@ -78,13 +78,14 @@ class Prepared(NamedTuple):
     """A planned statement.
 
     `shown` is its text with literals masked. `postgres` is set only in PostgreSQL's dialect. `paths` are the
-    document paths that it names.
+    document paths that it names. `lacking` has the CREATE INDEX statement for each table that lacks an index.
     """
 
     plan: Plan
     shown: str
     postgres: PostgresMetadata | None = None
     paths: frozenset[Names] = frozenset()
+    lacking: Mapping[str, str] = {}
 
 
 REFUSED = (QueryError, ConstraintViolated, IndexMissing, MemoryError, RecursionError)
@@ -174,7 +175,8 @@ def prepare(
 ) -> Prepared:
     """Plan a statement, or a template (node.query.reuse). Raises REFUSED."""
     if postgres is not None:
-        return Prepared(*prepare_postgres(statement, tables, postgres, dict(former), is_template))
+        found = Prepared(*prepare_postgres(statement, tables, postgres, dict(former), is_template))
+        return found._replace(lacking=_lacking(found.plan.readings))
     try:
         planned = plan(
             statement,
@@ -190,7 +192,12 @@ def prepare(
     except QueryInvalid as error:
         raise instead_of_renaming(statement, tables) or error from None
     paths = named_paths(planned.tree if planned.readings and codec_name != "ion" else None)
-    return Prepared(planned, without_literals(statement), paths=paths)
+    lacking = _lacking(each for each in planned.readings if not _wants_initials(each, tables))
+    return Prepared(planned, without_literals(statement), paths=paths, lacking=lacking)
+
+
+def _lacking(readings: Iterable[Reading]) -> dict[str, str]:
+    return {each.table: each.missing_index for each in readings if each.missing_index}
 
 
 def execute(
@@ -206,7 +213,7 @@ def execute(
 
     Raises REFUSED, and what `values`, `read_pages` and `send` raise.
     """
-    planned, shown, postgres, paths = prepared
+    planned, shown, postgres, paths, lacking = prepared
     if postgres is not None and ask.describes:
         return Answer(msgspec.json.encode(postgres.description))
     found = _RowBatcher(ask, values, send, b"" if postgres is None else postgres.columns_line)
@@ -238,11 +245,8 @@ def execute(
 
             change = with_initial_values(change, context, ask.postgres.time_zone)
         return Answer(found.take(), schema_change=change, tag=tag(0))
-    lacking = {
-        each.table: create_index(each.table, each.wanted)
-        for each in planned.readings
-        if each.wanted and not ask.scans and (postgres is not None or not _wants_initials(each, tables))
-    }
+    if ask.scans:
+        lacking = {}
     if lacking:
         send(Lacks([*lacking.values()]))
     if postgres is not None and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.

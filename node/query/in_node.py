@@ -92,7 +92,6 @@ class Attempt:
         self._prepared = prepared
         self._tables = tables
         self._source = source
-        self._values = _BoundedCodec(general.ask.codec)
         self._wanted: list[Wanted] = []
         self._pages: list[Page] = []
         self._used = 0
@@ -101,11 +100,9 @@ class Attempt:
     def run(self) -> Answer | Refusal | None:
         """Run the statement; None if it exceeds a cost limit. Raises MustWait, and what the source raises."""
         self.sent, self._used = [], 0
-        self._values.allowance = ValueBudget(RUN_VALUES_MAX[self._ask.codec])
+        values = _BoundedCodec(self._ask.codec)
         try:
-            found = execute(
-                self._ask, self._prepared, self._tables, self._values, self._read, self.sent.append
-            )
+            found = execute(self._ask, self._prepared, self._tables, values, self._read, self.sent.append)
             return self._restored(found)
         except (TooCostly, MemoryError, RecursionError):  # A worker has other limits.
             return None
@@ -157,9 +154,8 @@ class _BoundedCodec:
     """A codec that raises TooCostly once a statement has handled too much data for the event loop."""
 
     def __init__(self, codec: CodecName) -> None:
-        self.allowance = ValueBudget(RUN_VALUES_MAX[codec])
+        self._allowance = ValueBudget(RUN_VALUES_MAX[codec])
         self._values = codec_named(codec)
-        self._parameters: list[Value] | None = None
 
     @property
     def literals(self) -> Literals | None:
@@ -167,12 +163,12 @@ class _BoundedCodec:
 
     def document(self, payload: bytes, declaration: Declaration | None = None) -> Value:
         value = self._values.document(payload, declaration)
-        self.allowance.spend(value)
+        self._allowance.spend(value)
         return value
 
     def documents(self, payloads: Sequence[bytes], declaration: Declaration | None) -> Iterable[Value]:
         values = [*self._values.documents(payloads, declaration)]
-        self.allowance.spend(values)
+        self._allowance.spend(values)
         return values
 
     def revision(
@@ -181,18 +177,17 @@ class _BoundedCodec:
         raise TooCostly
 
     def parameters(self, given: list[Any], types: Types = None) -> list[Value]:
-        if self._parameters is None:
-            # A copy, as a worker gets: decoding may change it.
-            self._parameters = self._values.parameters(msgpack.decode(msgpack.encode(given)), types)
-            ValueBudget().spend(self._parameters)
-        return self._parameters
+        # A copy, as a worker gets: decoding may change it.
+        found = self._values.parameters(given and msgpack.decode(msgpack.encode(given)), types)
+        ValueBudget().spend(found)
+        return found
 
     def row(self, value: Value) -> bytes:
-        self.allowance.spend(value)
+        self._allowance.spend(value)
         return self._values.row(value)
 
     def stored(self, value: dict[str, Value], declaration: Declaration | None = None) -> bytes:
-        self.allowance.spend(value)
+        self._allowance.spend(value)
         return self._values.stored(value, declaration)
 
     def hash(self, value: dict[str, Value], converted: bytes | None = None) -> bytes:

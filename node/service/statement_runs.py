@@ -17,6 +17,9 @@ from node.service.statement_reads import StatementReads
 from node.service.statement_tables import usable_tables
 from stele.query.syntax.schema import Table
 
+_ROUNDS_PER_MS = 20
+"""Iterations of the event loop after each millisecond of a run, so that a write ends between two runs."""
+
 
 async def run_statement(
     workers: QueryWorkers,
@@ -72,7 +75,7 @@ async def _in_node(attempt: Attempt, reads: StatementReads) -> Answer | Refusal 
                 return attempt.run()
             if turns.is_slicing:
                 reads.pin()
-            async with turns.slice():
+            async with turns.slice(_ROUNDS_PER_MS):
                 return attempt.run()
         except MustWait as needed:
             wanted = needed.wanted

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
+from itertools import count
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -28,6 +30,21 @@ async def test_much_goes_in_between_two_long_pieces_of_work() -> None:
         await asyncio.sleep(0)
     assert pieces == 1
     await asyncio.gather(*pages)
+
+
+async def test_many_iterations_lie_between_short_slices_that_ask_for_them(monkeypatch):
+    reads, rounds, begun = Reads(None, None, None), 0, []
+    monkeypatch.setattr("node.ledger.reads.time", SimpleNamespace(perf_counter=count(0, 0.0005).__next__))
+
+    async def run():
+        async with reads.slice(20):
+            begun.append(rounds)
+
+    runs = asyncio.gather(*[run() for _ in range(4)])
+    while not runs.done():
+        rounds += 1
+        await asyncio.sleep(0)
+    assert begun[2] - begun[1] >= 10
 
 
 @pytest.mark.virtual_time
