@@ -2,12 +2,14 @@
 
 import asyncio
 import json
+from contextlib import asynccontextmanager
 from itertools import count
 from unittest.mock import patch
 
 import pytest
 
 from node.api.edge.sender import HttpSender
+from node.ledger.reads import Reads
 from node.query import node_plans
 from node.query.in_node import InNode
 from node.query.statistics import QueryStatistics
@@ -212,3 +214,37 @@ def test_a_grant_that_is_revoked_during_the_read_withholds_the_row(books, statem
     with patch.object(HttpSender, "check", check_after_revocation):
         status, body, *_ = books.seen({"statement": statement}, token, "", accept)
     assert status == 403, body
+
+
+def test_pages_in_order_run_in_the_node_while_they_read_little(books):
+    books.ledger.query("INSERT INTO d ?", [{"id": each, "n": f"{each % 40}.25"} for each in range(2, 200)])
+    books.ledger.query("CREATE INDEX ON d (n)")
+    newest = "SELECT id, n FROM d ORDER BY id DESC LIMIT ?"
+    for asked in (
+        (newest, 10),
+        ("SELECT id FROM d WHERE n = ? ORDER BY since, id DESC", 7.25),
+        ("SELECT * FROM d WHERE n > $1 ORDER BY n LIMIT 7", "30"),
+    ):
+        assert books.same(*asked) == 200
+    assert books.same(newest, 100, is_direct=False) == 200
+    assert books.same("SELECT id FROM d ORDER BY since LIMIT 1", is_direct=False) == 200
+
+
+def test_a_run_that_waits_for_its_turn_keeps_its_index(books):
+    books.ledger.query("CREATE INDEX by_n ON d (n)")
+    statement, turn = "SELECT VALUE id FROM d WHERE n = 1.5", Reads.slice
+    books.same(statement)
+
+    @asynccontextmanager
+    async def after_the_drop(reads, *rate):
+        with patch.object(Reads, "slice", turn):
+            path = f"/v1/ledgers/{books.name}/tables/d/indexes/by_n"
+            assert (await asyncio.to_thread(books.node.send, books.node.admin, "DELETE", path)).status == 204
+        yield
+
+    with (
+        patch.multiple(Reads, is_slicing=True, slice=after_the_drop),
+        patch.object(QueryWorkers, "run") as run,
+    ):
+        assert books.ledger.query(statement) == [1]
+    run.assert_not_called()
