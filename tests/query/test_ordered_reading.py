@@ -125,7 +125,7 @@ def test_a_large_offset_reads_its_rows_only(shops, monkeypatch):
 @pytest.mark.parametrize("ending", ["", "ORDER BY created DESC LIMIT 2", "ORDER BY id DESC LIMIT 2"])
 def test_a_short_lookup_counts_nothing(shops, where, ending):
     text = f"SELECT id FROM t WHERE {where} {ending}"
-    with patch.object(counted_choice, "_count", side_effect=AssertionError):
+    with patch.object(counted_choice, "entries_up_to", side_effect=AssertionError):
         assert run(shops[1], text, **POSTGRES) == plain(shops[1], text, **POSTGRES)
 
 

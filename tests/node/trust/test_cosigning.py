@@ -656,7 +656,7 @@ def test_no_seal_is_cosigned_after_a_statement_was_erased(
     """The leader could still show it to clients, who would add the invented replica."""
     invented = CosignerKeys.generate("demo/x0")
     world.state(sign_note(set_replica_text("x0", invented.verifier_keys), world.log, invented.plain))
-    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda *_: None)
     world.apply(Erase(SYSTEM_LEDGER, "keys", "key", (4,), "hide it", b"e" * 16, 1, "tester"))
     size = world.seal_keys()
     world.turn(lost=lambda source, target, notice: target not in world.nodes)

@@ -481,7 +481,7 @@ def test_a_snapshot_has_no_ledger_that_imitates_another(
     follower.one(RequireVersion(STRICT_VERSION))
     leader = leader_of(follower, tmp_path)
     ledger_id = leader.store.machine.ledgers[LEDGER].row.id if name == "other" else bytes(16)
-    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda *_: None)
     monkeypatch.setattr("storage.apply.machine._has_id", lambda ids, wanted: False)
     leader.one(CreateLedger(name, ledger_id, b"t" * 16, leader.tick(), "tester", True))
     with refused_for("identity"):
@@ -553,7 +553,7 @@ def test_a_snapshot_has_no_results_of_malformed_commands(
     follower.one(CreateLedger("$access", b"a" * 16, b"t" * 16, follower.tick(), "stele", True))
     follower.one(CreateTable("$access", "tokens", *stamps(follower)))
     leader = leader_of(follower, tmp_path)
-    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda *_: None)
     commands: dict[str, Command] = {
         "quota": SetLedger("$access", None, quota_size_bytes=1),
         "rules": ChangeApprovals("$access", "tokens", (rule("put", 1, [BEN]),), None, *stamps(leader)),
@@ -617,7 +617,7 @@ def test_a_snapshot_hides_no_statement_about_keys(
     follower.one(CreateLedger("$system", b"s" * 16, b"t" * 16, follower.tick(), "stele", True))
     follower.one(CreateTable("$system", "keys", *stamps(follower)))
     leader = leader_of(follower, tmp_path)
-    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda *_: None)
     committed(
         leader.one(msgspec.structs.replace(leader.transact(leader.put("keys", "x0", {})), ledger="$system"))
     )
@@ -631,7 +631,7 @@ def test_a_snapshot_has_no_content_that_nodes_and_clients_read_differently(
     follower: Driver, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, op: str, payload: bytes
 ) -> None:
     leader = leader_of(follower, tmp_path)
-    monkeypatch.setattr("storage.apply.machine.malformed", lambda command: None)
+    monkeypatch.setattr("storage.apply.machine.malformed", lambda *_: None)
     operation = msgspec.structs.replace(leader.put("cars", "a", {}), op=op, payload=payload)
     committed(leader.one(leader.transact(operation)))
     with refused_for("rows", "delete"):
