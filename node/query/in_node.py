@@ -15,7 +15,15 @@ from typing import Any, Protocol
 from msgspec import msgpack
 
 from node.query.codec import CodecName
-from node.query.cost_limits import READING_S_MAX, RUN_VALUES_MAX, TooCostly, ValueBudget, are_small, is_by_key
+from node.query.cost_limits import (
+    PAGES_MAX,
+    READING_S_MAX,
+    RUN_VALUES_MAX,
+    TooCostly,
+    ValueBudget,
+    are_small,
+    is_by_key,
+)
 from node.query.execution import REFUSED, Prepared, codec_named, execute, refusal_of, schemas_of
 from node.query.messages import Answer, Lacks, Read, Refusal, Rows, StatementRequest
 from node.query.node_plans import NodePlans
@@ -92,19 +100,20 @@ class Attempt:
         self._prepared = prepared
         self._tables = tables
         self._source = source
-        self._wanted: list[Wanted] = []
-        self._pages: list[Page] = []
-        self._used = 0
+        self._pages: list[tuple[Wanted, Page]] = []
+        self._earlier: list[tuple[Wanted, Page]] = []
+        """The pages of earlier runs that this run has not used. Random values can change its requests."""
         self._reading_s = 0.0
 
     def run(self) -> Answer | Refusal | None:
         """Run the statement; None if it exceeds a cost limit. Raises MustWait, and what the source raises."""
-        self.sent, self._used = [], 0
+        self.sent, self._earlier = [], [*self._pages]
         values = _BoundedCodec(self._ask.codec)
         try:
             found = execute(self._ask, self._prepared, self._tables, values, self._read, self.sent.append)
             return self._restored(found)
         except (TooCostly, MemoryError, RecursionError):  # A worker has other limits.
+            self._earlier = [*self._pages]
             return None
         except REFUSED as error:
             return self._restored(refusal_of(error, self._ask))
@@ -114,31 +123,30 @@ class Attempt:
 
     async def fetch(self, wanted: Wanted) -> None:
         """Read the page for which a run has to wait."""
-        self._pages.append(await self._source.page(wanted))
-        self._wanted.append(wanted)
+        self._pages.append((wanted, await self._source.page(wanted)))
 
     async def page(self, wanted: Wanted) -> Page:
         """Read a page after the statement has moved to a worker, reusing the pages already read."""
-        if self._wanted[:1] != [wanted]:
-            return await self._source.page(wanted)
-        del self._wanted[0]
-        return self._pages.pop(0)
+        return self._again(wanted) or await self._source.page(wanted)
 
-    def _read(self, several: Sequence[Wanted]) -> Sequence[Page]:
-        wanted, place = several[0], self._used
-        if place == len(self._pages):
-            self._pages.append(self._stored(wanted))
-            self._wanted.append(wanted)
-        if self._wanted[place] != wanted or not are_small(self._pages, self._ask.codec):
+    def _again(self, wanted: Wanted) -> Page | None:
+        for place, (asked, _) in enumerate(self._earlier):
+            if asked == wanted:
+                return self._earlier.pop(place)[1]
+        return None
+
+    def _read(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
+        if (page := self._again(wanted[0])) is None:
+            self._pages.append((wanted[0], page := self._stored(wanted[0])))
+        if not are_small([each for _, each in self._pages], self._ask.codec):
             raise TooCostly
-        self._used += 1
-        return self._pages[place : place + 1]
+        return [page]
 
     def _stored(self, wanted: Wanted) -> Page:
+        if len(self._pages) >= PAGES_MAX or self._reading_s > READING_S_MAX:
+            raise TooCostly
         if isinstance(wanted, _Counting):
             raise MustWait(wanted)
-        if self._reading_s > READING_S_MAX:
-            raise TooCostly
         began_s = thread_time()
         try:
             page = self._source.read(wanted)

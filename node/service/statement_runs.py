@@ -69,7 +69,7 @@ async def run_whole(
 async def _in_node(attempt: Attempt, reads: StatementReads) -> Answer | Refusal | None:
     """Run a cheap statement. Unless it reads by key, it takes turns with the pages of other requests."""
     turns = reads.views.reads
-    while True:  # `are_small` limits the number of pages.
+    while True:  # Each wait adds a page, of which a run has PAGES_MAX.
         try:
             if attempt.is_by_key:
                 return attempt.run()

@@ -241,6 +241,26 @@ async def test_a_run_waits_for_a_counter_once_and_can_be_cancelled(node):
     assert (node.in_worker, waiting.qsize()) == (1, 0)
 
 
+async def test_no_number_is_taken_twice_if_a_run_begins_again_with_other_random_values(node):
+    column = Field("INT", name="n").with_note("identity", Identity("serial", 1, 1, 1, 999).note)
+    table = Table.new("s", Declaration((column,)))
+    ask = asked("INSERT INTO s DEFAULT VALUES", postgres=Postgres(), tables=[table])
+    await node.whole(ask, lambda wanted: Page([], numbers=[1]))
+    keys, numbers, read = count(), count(1), []
+
+    def evaluate(*arguments):
+        read_pages = arguments[4]
+        read_pages([ByKey("s", f"random{next(keys)}")])
+        read.append(read_pages([TakeNumbers("s", "n", 1)])[0].numbers)
+        return Answer(b"")
+
+    with patch.object(in_node, "execute", evaluate):
+        await node.whole(
+            ask, lambda each: Page([], numbers=[next(numbers)] if type(each) is TakeNumbers else ())
+        )
+    assert (read, next(numbers), node.in_worker) == ([[1]], 2, 1)
+
+
 async def test_a_run_reads_no_further_page_after_a_slow_one(node, monkeypatch):
     ask = asked("SELECT * FROM watched WHERE n = ?", 5)
     await compare(node, ask, ask, is_in_node=True)
