@@ -150,6 +150,8 @@ class Dialect:
         """
         literals = literals or JSON_LITERALS
         is_guarded = writes and not literals.are_exact
+        if strict:  # A row with a missing field fails `(a, b) IN …`, even if it is not listed.
+            rewrites -= {Rewrite.TUPLE_SET}
         return replace(
             _ION if literals.are_exact else _JSON,
             literals=literals,

@@ -64,6 +64,8 @@ class Page:
         own = [each for each in terms_of(node.where) if sources_of(each, inner) in (set(), {first.at})]
         if sources_of(node.order, inner) not in ({first.at}, set()) or node.distinct or node.group_name:
             return None
+        if any(outermost(node.order, tree.Aggregate)):
+            return None
         keys = [each.expression for each in ((node.group or ()) if is_grouped else node.order)]
         # A client that verifies PartiQL has no indexes. Of tied rows, it may take one that was not joined.
         needs_key = is_grouped or not planner.dialect.has_resolved_names
