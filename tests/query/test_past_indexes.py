@@ -125,7 +125,7 @@ def test_indexes_show_the_past_as_a_scan_does(seed, monkeypatch):
         write(replica, dice)
     replica.apply(replica.write(("a", document(dice))))
     replica.apply(*[replica.create_index(name, *fields) for name, fields in INDEXES.items()])
-    for _ in range(60):
+    for _ in range(90):
         change(replica, dice)
         transaction = Transaction(replica.view()) if dice.random() < 0.3 else None
         if transaction is not None:
