@@ -63,12 +63,12 @@ def odbc(_folder):
     return DEBIAN_PYTHON, "-I", CLIENTS / "with_odbc.py"
 
 
-def pgx(folder):
+def pgx(folder, name="transfer"):
     found = shutil.which("go") and (GO_PACKAGES / "src/github.com/jackc/pgx/v4").exists()
     needs(found, "golang-go and golang-github-jackc-pgx-v4-dev")
     settings = {"GOPATH": str(GO_PACKAGES), "GO111MODULE": "off", "GOFLAGS": "", "CGO_ENABLED": "0"}
-    run("go", "build", "-o", folder / "transfer", CLIENTS / "transfer.go", env=os.environ | settings)
-    return (folder / "transfer",)
+    run("go", "build", "-o", folder / name, CLIENTS / f"{name}.go", env=os.environ | settings)
+    return (folder / name,)
 
 
 @pytest.mark.parametrize(

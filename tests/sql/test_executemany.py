@@ -7,7 +7,7 @@ import pytest
 
 import stele.sql
 from node.api.v1 import statement_batches
-from stele.client.transport.http import Transport
+from stele.client.transport.http import Request, Transport
 from stele.wire.transactions import BATCH_STATEMENTS_MAX
 
 INSERT = "INSERT INTO postings VALUE {'account': 'a', 'n': ?, 'amount': ?}"
@@ -63,6 +63,21 @@ def test_a_failed_set_raises_its_own_error_and_prevents_the_commit(cursor, books
     with pytest.raises(type(alone.value)) as together:
         cursor.executemany(INSERT, [["x" if n == place else n, 1] for n in range(4)])
     assert str(together.value) == str(alone.value)
+    with pytest.raises(stele.sql.Error):
+        cursor.connection.commit()
+    assert not [*books.scan("postings")]
+
+
+def test_a_node_without_batches_is_called_too_old(cursor, books, monkeypatch):
+    call = Transport.call
+
+    def of_old_node(self, request):
+        is_new = request.path.endswith("/statements")
+        return call(self, Request("POST", f"{request.path}-unknown") if is_new else request)
+
+    monkeypatch.setattr(Transport, "call", of_old_node)
+    with pytest.raises(stele.sql.Error, match="too old"):
+        cursor.executemany(INSERT, [[n, 1] for n in range(3)])
     with pytest.raises(stele.sql.Error):
         cursor.connection.commit()
     assert not [*books.scan("postings")]

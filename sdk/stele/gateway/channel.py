@@ -125,7 +125,7 @@ class Channel:
 
     async def arrived(self) -> Iterator[tuple[str, bytes, int]]:
         """The kind, content and end of the next messages that are complete already. They stay unread."""
-        if bytes(self._input[:1]) in (b"", b"B") and len(self._input) < _READ_SIZE_BYTES:
+        if bytes(self._input[:1]) in (b"", b"P", b"B") and len(self._input) < _READ_SIZE_BYTES:
             with suppress(TimeoutError, Disconnected):  # A later read finds the end of the connection again.
                 async with asyncio.timeout(0):
                     await self._read()

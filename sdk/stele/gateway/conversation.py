@@ -212,28 +212,32 @@ class Conversation:
     async def _parse(self, message: pg.Parse) -> None:
         if not message.statement:
             self._registry.close_statement("")
-        statements = split(message.query)
-        if len(statements) > 1:
-            raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
-        self._offset, text = statements[0] if statements else (0, "")
-        prepared = self._executor.prepare(text, self._offset, message.param_types)
+        prepared = self._prepare(message)
         is_unchecked = prepared.columns is None or prepared.kind is Kind.DEFINITION
         if is_unchecked and (message.statement or await self._channel.next_kind() != "B"):
             async with self._interruptible():
                 if prepared.kind is Kind.DEFINITION:  # Its names are resolved only when it runs.
-                    await self._executor.check_syntax(text, self._offset)
+                    await self._executor.check_syntax(prepared.text, self._offset)
                 else:
                     await self._executor.describe(prepared)
-        self._registry.add_statement(message.statement, prepared)
+        self._add_statement(message.statement, prepared)
+
+    def _prepare(self, message: pg.Parse) -> Prepared:
+        statements = split(message.query)
+        if len(statements) > 1:
+            raise Refusal(SYNTAX_ERROR, "cannot insert multiple commands into a prepared statement")
+        self._offset, text = statements[0] if statements else (0, "")
+        return self._executor.prepare(text, self._offset, message.param_types)
+
+    def _add_statement(self, name: str, prepared: Prepared) -> None:
+        self._registry.add_statement(name, prepared)
         self._channel.send(pg.ParseComplete())
 
     async def _bind(self, message: pg.Bind) -> None:
         prepared = self._registry.statement(message.statement)
-        self._offset, oids = prepared.offset, prepared.parameter_oids
+        self._offset = prepared.offset
         self._executor.check_runnable(prepared)
-        formats = _parameter_formats(prepared, message)
-        is_untyped = any(code and not oid for code, oid in zip(formats, oids, strict=True))
-        if prepared.columns is None and (is_untyped or message.result_formats not in ([], [0], [1])):
+        if _needs_description(prepared, message):
             async with self._interruptible():
                 await self._executor.describe(prepared)
         await self._open_portal(message.portal, _portal_of(prepared, message))
@@ -250,19 +254,26 @@ class Conversation:
         An error fails the transaction, and so also undoes the later writes that have run already.
         """
 
-        def bind(message: pg.Bind) -> Portal | None:
-            prepared = self._registry.statement(message.statement)
-            return _portal_of(prepared, message) if self._executor.may_batch(prepared) else None
+        def bind(message: pg.Bind, unnamed: Prepared | None) -> Portal | None:
+            name = message.statement
+            prepared = unnamed if unnamed and not name else self._registry.statement(name)
+            may_join = self._executor.may_batch(prepared) and not _needs_description(prepared, message)
+            return _portal_of(prepared, message) if may_join else None
 
         channel = self._channel
-        while writes := pipelined(await channel.arrived(), bind):
+        while writes := pipelined(await channel.arrived(), self._prepare, bind):
             self._offset = writes[0].portal.statement.offset
             async with self._interruptible(BATCH_S):  # The last write that begins has its whole time, too.
                 count = await self._executor.write_together([each.portal for each in writes])
-            for portal, is_described, rows_max, size_bytes in writes[:count]:
+            for parsed, portal, is_described, rows_max, size_bytes in writes[:count]:
                 channel.drop(size_bytes)
+                if parsed is not None:
+                    self._registry.close_statement("")
+                    self._add_statement("", parsed)
                 await self._open_portal("", portal)
-                if is_described:
+                if is_described and portal.statement.columns is None:
+                    self._described = portal
+                elif is_described:
                     await self._describe_portal("")
                 await self._execute("", rows_max)
             if channel.is_full:
@@ -390,6 +401,13 @@ def _parameter_formats(prepared: Prepared, message: pg.Bind) -> Sequence[int]:
             f'"{message.statement}" requires {len(prepared.parameter_oids)}',
         )
     return _formats(message.param_formats, len(message.param_values), "parameters")
+
+
+def _needs_description(prepared: Prepared, message: pg.Bind) -> bool:
+    """Whether a Bind depends on types that only a node can tell."""
+    pairs = zip(_parameter_formats(prepared, message), prepared.parameter_oids, strict=True)
+    is_untyped = any(code and not oid for code, oid in pairs)
+    return prepared.columns is None and (is_untyped or message.result_formats not in ([], [0], [1]))
 
 
 def _portal_of(prepared: Prepared, message: pg.Bind) -> Portal:

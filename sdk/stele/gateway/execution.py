@@ -266,12 +266,12 @@ class Executor:
         """Whether a statement is a write that needs no step in the gateway after the write before it."""
         return (
             prepared.verb in ("INSERT", "UPDATE", "DELETE")
-            and prepared.columns is not None
+            and all(name_of(oid) for oid in prepared.parameter_oids if oid)
             and self._transactions.open_id is not None
             and not (prepared.is_of_catalogue or self._settings.commits_in_parts)
             and self._settings[COSIGNED] == "off"
             and search_path.sees_public(self._settings["search_path"])
-            and not calls(prepared.text, READING_COUNTERS)
+            and not (calls(prepared.text, READING_COUNTERS) or _may_lock(prepared.text))
         )
 
     async def write_together(self, portals: Sequence[Portal]) -> int:
