@@ -43,6 +43,8 @@ _SMALL_BUDGETS = {
     "stele.query.plan.ordered_reading.ORDERED_KEY_DOCUMENTS": (1, 32),
     "stele.query.plan.ordered_reading.ORDERED_KEY_ENTRIES": (1,),
     "stele.query.plan.ordered_reading.WANTED_ROW_DOCUMENTS": (1, 8),
+    "stele.query.plan.rewrites.counted_choice.LOOKUP_CAPS_ENTRIES": ((2, 64),),
+    "stele.query.plan.rewrites.counted_choice.LOOKUP_DOCUMENTS": (0,),
     "stele.query.plan.rewrites.counted_choice.ROUNDS": (((2, 16), (5, 64)), ((1, 4), (3, 64))),
     "stele.query.plan.rewrites.counted_choice.UNCOUNTED_DOCUMENTS": (2,),
     "stele.query.plan.rewrites.limit_before_join.PASS_GROWTH": (2,),

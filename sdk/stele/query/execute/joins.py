@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain
 from operator import itemgetter
 from typing import Any, NamedTuple
@@ -84,6 +84,9 @@ class Kept:
     different type, so that evaluating the join condition on them raises a type error.
     """
 
+    looked_up: Callable[[Row], Iterable[Row] | None] | None = None
+    """Finds a row's matches without the hash table, until it returns None."""
+
     def __init__(
         self, rights: Rows, sides: Sequence[Bound], bounds: Sequence[Bound] = (), *, finds_other_types: bool
     ) -> None:
@@ -111,6 +114,8 @@ class Kept:
             return ()
         if not self._sides:
             return self._within(left, values)
+        if self.looked_up and id(self) not in left[0].built and (few := self.looked_up(left)) is not None:
+            return few
         hashed = self._hashed(left)
         if hashed.take_texts or not TAKING_TEXTS.isdisjoint(map(type, values)):
             places = hashed.take_texts | _taking_texts(values)

@@ -21,7 +21,7 @@ from stele.query.execute.compiler import Compiler, of_parts
 from stele.query.execute.resolution import Ranged
 from stele.query.execute.run import Documents, Evaluate, Holds, Row, Rows, Table, Values
 from stele.query.execute.type_checks import may_misorder
-from stele.query.plan.access_path import Access, Order, choose, order_of, wanted_index
+from stele.query.plan.access_path import Access, Order, by_each, choose, order_of, wanted_index
 from stele.query.plan.choices import Choices, Chooser
 from stele.query.plan.exact_ranges import IndexMatch
 from stele.query.plan.explain import Reading, Steps
@@ -46,6 +46,8 @@ from stele.query.plan.primary_key import with_key_term
 from stele.query.plan.provable_table import FirstRows, ProvableTable
 from stele.query.plan.required_text import required_text
 from stele.query.plan.revision_order import FirstRevisions, leading_sort, uses_only_metadata
+from stele.query.plan.rewrites.counted_choice import CountedChoice
+from stele.query.plan.rewrites.failures import is_harmless
 from stele.query.plan.terms import Condition, Term, Terms
 from stele.query.plan.totals import Totals, summed_field, totals_of
 from stele.query.plan.used_fields import used_by
@@ -679,6 +681,8 @@ class SourcePlanner:
             early = self._early(of_right, left.width, both.width, left.width)
             rights = rights._replace(rows=_only(rights.rows, early))
         matches = self._matches(node.right, rights, left, both, inner, of_right, low)
+        if isinstance(matches, joins.Kept) and isinstance(node.right, Source) and rights.access:
+            matches.looked_up = self._counted_join(node.right, rights.access, left, both, of_right, low)
         condition, used = None, lefts.slots | rights.slots
         if node.condition is not None:
             condition, uses = self.compiler.tracked(node.condition, both, self.compiler.condition)
@@ -723,6 +727,35 @@ class SourcePlanner:
         with self.steps.left_out():
             whole = self._source(node, left.for_sibling(), inner, Wishes(where, is_kept=True))
         return joins.LookedUp(lookups, kept(whole.rows, sides), table)
+
+    def _counted_join(
+        self, node: Source, planned: Access, left: Scope, both: Scope, where: Sequence[Condition], low: int
+    ) -> Callable[[Row], Iterable[Row] | None] | None:
+        """Plan lookups that may replace the hash table of a search. Their reads would escape a meter."""
+        table, own = table_of(node, left) or "", both.levels[0][len(left.levels[0]) :]
+        may_count = Rewrite.COUNTED_CHOICE in self.dialect.rewrites and table not in self._past_tables
+        if not (may_count and planned.index) or self._meter:
+            return None
+        terms, indexes = self._terms(node, table, own), self._indexes[table]
+        equal = [each for each in where if self._sides(each, low, left.width, both.width)]
+        alone = _usable(terms.of(where), True)
+        joined = [each for each in by_each(indexes, [*terms.of(equal), *alone]) if each[0].slots]
+        lookup = max(joined, key=itemgetter(1))[0] if joined else Access()
+        if lookup.index is None or not is_harmless(tuple([each.node for each in where]), self.binder):
+            return None
+        self.used_indexes[table, lookup.index.name] = None
+        self.steps.readings.append(Reading(table, lookup, lookup.text, ()))
+        self.steps.add(f"  OR INDEX {lookup.index.name} ({lookup.text}), IF IT HAS FEWER ENTRIES")
+        tests = self._early(where, left.width, both.width, left.width)
+        tests += self._early(equal, left.width, both.width, low)
+        search = CountedChoice.of(planned, indexes, alone)
+
+        def matches(row: Row) -> Iterable[Row] | None:
+            if (pairs := search.looked_up(row[0].tables[table], lookup, row)) is None:
+                return None
+            return joins.Computed(_only(partial(_with_documents, node, pairs=pairs), tests)).of(row)
+
+        return matches
 
     def _early(self, conditions: Sequence[Condition], start: int, end: int, low: int) -> list[Evaluate]:
         """Compile the conditions that can be applied early, at one step of a join.

@@ -16,7 +16,7 @@ from itertools import islice
 from operator import itemgetter
 from typing import NamedTuple
 
-from stele.query.execute.run import Documents, Row, Table
+from stele.query.execute.run import LOOKUP_DOCUMENTS, Documents, Row, Table
 from stele.query.plan.access_path import Access, by_each
 from stele.query.plan.index_reading import IndexedTable, documents_of, in_order_of, instead_of, ranges_of
 from stele.query.plan.terms import Term
@@ -29,6 +29,8 @@ ROUNDS = ((UNCOUNTED_DOCUMENTS, 512), (256, 4_096))
 """After so many documents, look for an index with fewer than so many entries, which are sorted in memory."""
 
 RIVALS_MAX = 3
+
+LOOKUP_CAPS_ENTRIES = (512, 4_096, 32_768)
 
 
 class CountedChoice(NamedTuple):
@@ -67,6 +69,23 @@ class CountedChoice(NamedTuple):
                 yield from in_order_of(self.planned, [each for each in others if each[0] not in seen])
                 return
         yield from rest
+
+    def looked_up(self, table: Table, lookup: Access, row: Row) -> Documents | None:
+        """The documents of a join's `lookup`. None once a run's lookups cost half as much as the search."""
+        spent, counted = row[0].built.get(id(self), (0, 0))
+        spent += 2 * LOOKUP_DOCUMENTS  # The count is a request, too.
+        for most in LOOKUP_CAPS_ENTRIES:
+            entries = entries_up_to(table, lookup, row, most)
+            if entries is None or not isinstance(table, IndexedTable):
+                break
+            needed = 2 * (spent + entries)
+            if needed > counted and needed > (counted := self.fewest_entries(table, row, 2 * needed)):
+                break
+            if entries < most:
+                row[0].built[id(self)] = spent + entries, counted
+                found = documents_of(instead_of(table, self.planned, row), lookup, row)
+                return in_order_of(self.planned, found)
+        return None
 
     def _smaller(self, table: IndexedTable, row: Row, read: int, most: int) -> Access | None:
         """The smallest rival, if it has under `most` entries, and under half of those yet to be read."""
