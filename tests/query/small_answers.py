@@ -55,7 +55,7 @@ class Shapes:
     def statement(self):
         shapes = [
             *[self.page, self.joined_page, self.derived_page] * 3,
-            *[self.semi_join, self.tuples, self.change, self.admin_page, self.children_page] * 2,
+            *[self.semi_join, self.tuples, self.change, self.admin_page, self.children] * 2,
             *[self.exists, self.ends, self.union_page, self.grouped_page, self.values_join, self.history],
         ]
         text = self.pick(*shapes)
@@ -238,16 +238,20 @@ class Shapes:
             source = source._replace(unique=child.unique)
         return self.select(source, self.where(child, 0, 0, 1), [self.dice.choice(child.columns[2:])])
 
-    def children_page(self):
-        """A few parents with their children, which a wide condition filters."""
-        child, parent, condition = self.family()
-        column = self.dice.choice(child.columns[2:])
-        wide = f"{name(column)} IN ({', '.join(self.constant(column) for _ in range(12))})"
+    def children(self):
+        """A few parents with their children, which a wide condition filters. Ties show the join's order."""
+        child, parent, _ = self.family()
+        wide = child.columns[1]  # Of two indexes, the planner prefers the earlier one.
+        values = range(ROWS["a"]) if wide.kind == "INT" else [self.constant(wide) for _ in range(12)]
+        pairs = [(one, other) for one in child.columns[2:] for other in parent.of_kind(one.kind)]
+        link = " = ".join(map(name, self.dice.choice(pairs)))
+        source = self.join(parent, child, f"{link} AND {name(wide)} IN ({', '.join(map(str, values))})")
         few = f"{name(parent.columns[0])} IN (⟨{self.dice.randrange(4)}⟩, ⟨{self.dice.randrange(4, 9)}⟩)"
-        if self.chance(0.7):  # Of two indexes, the planner prefers the earlier one.
-            condition = self.link(child._replace(columns=child.of_kind("INT")[1:]), parent)
-        source = self.join(parent, child, f"{condition} AND {wide}")
-        return self.select(source, self.where(source, 0, 0, 1, also=[few]), parent.columns[:1])
+        self._is_sorted = self._has_ties = True
+        return (
+            f"SELECT {_listed(map(name, source.unique))} FROM {source.text}"
+            f"{self.where(source, 0, 0, 1, also=[few])} ORDER BY {name(parent.columns[0])}"
+        )
 
     def derived_page(self):
         source = self.derived()

@@ -1,6 +1,5 @@
 """A later table of a join is read by the join's index if its own conditions select much more."""
 
-
 from contextlib import closing
 
 import pytest
