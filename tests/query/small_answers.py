@@ -17,8 +17,8 @@ from tests.query.typed_tables import FIELDS, kind_of
 class Shaped(NamedTuple):
     text: str
     is_sorted: bool
-    has_ties: bool
-    """Whether SQL leaves the order of some rows open, and so which of them a LIMIT keeps."""
+    tied_by: list
+    """The places of the sort keys among the columns, if different rows can tie. Otherwise empty."""
     may_fail: bool
     reads_history: bool
 
@@ -50,7 +50,8 @@ class Shapes:
         self.write = Expressions(dice, None)
         self.write.is_repeatable = True
         self.pick, self._numbers, self._named = self.write.pick, count(1), []
-        self._is_sorted = self._has_ties = self._may_fail = self._reads_history = False
+        self._is_sorted = self._may_fail = self._reads_history = False
+        self._tied_by = []
 
     def statement(self):
         shapes = [
@@ -60,7 +61,7 @@ class Shapes:
         ]
         text = self.pick(*shapes)
         start = f"WITH {', '.join(self._named)} " if self._named else ""
-        return Shaped(start + text, self._is_sorted, self._has_ties, self._may_fail, self._reads_history)
+        return Shaped(start + text, self._is_sorted, self._tied_by, self._may_fail, self._reads_history)
 
     def chance(self, probability):
         return self.dice.random() < probability
@@ -199,16 +200,16 @@ class Shapes:
 
     def select(self, source, where, first=None):
         """A query that is usually a page, sorted by `first` and then by the unique columns."""
-        shown = self.dice.sample(source.columns, 2)
-        items = [*map(name, dict.fromkeys(source.unique + shown))]
+        first = first or self.dice.sample(source.columns, self.pick(0, 1, 1, 1, 1, 2))
+        has_ties, shown = bool(first) and self.chance(0.35), self.dice.sample(source.columns, 2)
+        items = [*map(name, dict.fromkeys(source.unique + shown + first * has_ties))]
         if self.chance(0.06):
             items.append(self.failing(source))
         text = f"SELECT {_listed(items)} FROM {source.text}{where}"
         if self.chance(0.2):
             return text
-        first = first or self.dice.sample(source.columns, self.pick(0, 1, 1, 1, 1, 2))
-        self._is_sorted, self._has_ties = True, bool(first) and self.chance(0.35)
-        order = self.order(first, [] if self._has_ties else source.unique)
+        self._is_sorted, self._tied_by = True, [items.index(name(each)) for each in first * has_ties]
+        order = self.order(first, [] if has_ties else source.unique)
         return f"{text} ORDER BY {order}{self.limit() if self.chance(0.9) else ''}"
 
     # Statements.
@@ -247,7 +248,7 @@ class Shapes:
         link = " = ".join(map(name, self.dice.choice(pairs)))
         source = self.join(parent, child, f"{link} AND {name(wide)} IN ({', '.join(map(str, values))})")
         few = f"{name(parent.columns[0])} IN (⟨{self.dice.randrange(4)}⟩, ⟨{self.dice.randrange(4, 9)}⟩)"
-        self._is_sorted = self._has_ties = True
+        self._is_sorted, self._tied_by = True, [0]
         return (
             f"SELECT {_listed(map(name, source.unique))} FROM {source.text}"
             f"{self.where(source, 0, 0, 1, also=[few])} ORDER BY {name(parent.columns[0])}"
@@ -264,8 +265,9 @@ class Shapes:
     def union_page(self):
         kinds = ["INT", self.pick("INT", "STRING", "DATE")]
         arms = " UNION ALL ".join(self.arm(kinds) for _ in range(self.pick(2, 2, 3)))
-        self._is_sorted, self._has_ties = True, self.chance(0.4)
-        keys = self.pick(["c0", "c1"], ["c0", "c1"], ["c1", "c0"])[: 1 if self._has_ties else 2]
+        places = self.pick([0, 1], [0, 1], [1, 0], [0], [1])
+        self._is_sorted, self._tied_by = True, places if len(places) == 1 else []
+        keys = [f"c{each}" for each in places]
         return f"{arms} ORDER BY {', '.join(each + self.pick('', ' DESC') for each in keys)}{self.limit()}"
 
     def grouped_page(self):
@@ -383,7 +385,7 @@ class Shapes:
         )
         if self.chance(0.3):
             return text
-        self._is_sorted = self._has_ties = True
+        self._is_sorted, self._tied_by = True, [2]  # Times ascend with the blocks.
         order = f"{self.pick(block, time)}{self.pick('', ' DESC', ' DESC')}{self.pick('', ', h.metadata.id')}"
         return f"{text} ORDER BY {order}{self.limit()}"
 
