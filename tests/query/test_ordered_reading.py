@@ -169,6 +169,11 @@ def test_explain_shows_the_indexes_and_advises_none(shops):
         (NEWEST_PAID, ["newest", "oldest", "within"]),
         (COUNTED[1], ["newest", "oldest", "within"]),
         (COUNTED[3], ["newest", "oldest", "within"]),
+        # The run leaves the planned index before its second value. The unrelated order was open.
+        (
+            COUNTED[3].replace("= 'paid'", "IN ('open', 'paid')"),
+            ["newest", "oldest", "within", "unrelated", "not paid", "not paid"],
+        ),
     ],
 )
 def test_a_transaction_conflicts_with_the_rows_that_matter(tmp_path, text, conflicting):

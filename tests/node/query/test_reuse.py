@@ -8,6 +8,7 @@ from random import Random
 from unittest.mock import patch
 
 import pytest
+from msgspec.structs import replace
 
 from node.ledger.transaction import Transaction
 from node.query import node_plans, worker
@@ -305,6 +306,12 @@ def test_other_constants_stay(statement):
 )
 def test_other_constants_of_partiql_stay(statement):
     assert template_of(statement, postgres=None) is None
+
+
+def test_a_type_for_all_parameters_reaches_no_constant():
+    ask = StatementRequest("INSERT INTO t {'a': ?, 'b': '2.50'}", ["1.50"], [], types={"0": "DECIMAL"})
+    assert shared(ask, 100).ask.parameters == ["1.50", "2.50"]
+    assert shared(replace(ask, types={"*": "DECIMAL"}), 100).ask.parameters == ["1.50"]
 
 
 def test_lifting_rounds_no_number():
