@@ -97,3 +97,38 @@ def test_a_repeated_batch_writes_nothing(cursor, books, monkeypatch):
     with pytest.raises(stele.sql.Error):
         cursor.connection.commit()
     assert not [*books.scan("postings")]
+
+
+def test_a_generator_of_sets_reads_the_earlier_sets(cursor):
+    other = cursor.connection.cursor()
+
+    def sets():
+        for n in range(9):
+            yield [other.execute("SELECT COUNT(*) FROM postings").fetchone()[0] if n % 3 == 2 else n, 1]
+
+    assert cursor.executemany(INSERT, sets()).rowcount == 9
+    assert other.execute("SELECT n FROM postings ORDER BY n").fetchall() == [(n,) for n in range(9)]
+
+
+@pytest.mark.parametrize("count", [8, 10])
+def test_a_generator_of_sets_commits_in_parts(cursor, books, count):
+    def sets():
+        for n in range(count):
+            yield [n, 1]
+            if n % 4 == 3:
+                cursor.connection.commit()
+                assert len([*books.scan("postings")]) == n + 1
+
+    assert cursor.executemany(INSERT, sets()).rowcount == count
+    cursor.connection.commit()
+    assert len([*books.scan("postings")]) == count
+
+
+def test_a_failed_set_prevents_the_commit_of_a_generator(cursor, books):
+    def sets():
+        yield from ([0, 1], [1, 1], ["x", 1])
+        cursor.connection.commit()
+
+    with pytest.raises(stele.sql.Error, match="INT"):
+        cursor.executemany(INSERT, sets())
+    assert not [*books.scan("postings")]

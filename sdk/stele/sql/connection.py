@@ -323,13 +323,21 @@ class Cursor:
         Without autocommit, the sets of an INSERT, UPDATE or DELETE are sent together.
         """
         self._check_open()
-        connection, count = self.connection, 0
+        connection, count, batch = self.connection, 0, None
         with connection._executing(operation):
-            for each in (sets := iter(seq_of_parameters)):
-                count += self.execute(operation, each).rowcount
-                if not connection.autocommit and first_word(operation) in ("INSERT", "UPDATE", "DELETE"):
+            for each in seq_of_parameters:  # A generator may use the connection, which ends the batch.
+                if batch and connection._transaction and batch is connection._transaction.batch:
                     with translated():
-                        count += connection._current().run_again(operation, map(_checked, sets))
+                        batch.add(_checked(each))
+                    continue
+                count += self.execute(operation, each).rowcount + (batch.rowcount if batch else 0)
+                is_write = first_word(operation) in ("INSERT", "UPDATE", "DELETE")
+                is_batched = is_write and not connection.autocommit
+                batch = connection._current().begin_batch(operation) if is_batched else None
+            if batch is not None:
+                if connection._transaction is not None:
+                    connection._transaction.end_batch()
+                count += batch.rowcount
         self._reset()
         self.rowcount = count
         return self

@@ -7,7 +7,8 @@ read-only queries of the same snapshot.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 from msgspec import Raw, Struct
 
@@ -17,13 +18,33 @@ from stele.client.results.table import ResultTable
 from stele.query.bind.result_columns import Columns, result_columns
 from stele.query.syntax.tokens import DEFINING, first_word, may_change, may_read_past
 from stele.rules.declaration import Declaration
-from stele.sql.errors import Error, NotSupportedError, TransactionRollbackError
+from stele.sql.errors import Error, NotSupportedError, TransactionRollbackError, translated
 from stele.wire.ledgers import TableInfo
 from stele.wire.transactions import BATCH_SIZE_BYTES, BATCH_STATEMENTS_MAX
 
 
 class _Changed(Struct):
     rows: list[Raw]
+
+
+class Batch:
+    """The parameter sets of a write that wait to be sent together. `rowcount` is that of the sent sets."""
+
+    def __init__(self, statement: str, run: Callable[[list[Raw]], int]) -> None:
+        self._statement, self._run = statement, run
+        self._bodies: list[Raw] = []
+        self._size_bytes = self.rowcount = 0
+
+    def add(self, parameters: Sequence[object]) -> None:
+        body = encode_json({"statement": self._statement, **parameter_members(parameters)})
+        if len(self._bodies) == BATCH_STATEMENTS_MAX or self._size_bytes + len(body) > BATCH_SIZE_BYTES:
+            self.send()
+        self._bodies.append(Raw(body))
+        self._size_bytes += len(body)
+
+    def send(self) -> None:
+        bodies, self._bodies, self._size_bytes = self._bodies, [], 0
+        self.rowcount += self._run(bodies)
 
 
 class ImplicitTransaction:
@@ -42,6 +63,7 @@ class ImplicitTransaction:
         """Whether it has tried to write documents, or to define tables."""
         self.writes_documents = False
         self.drops_table = False
+        self.batch: Batch | None = None
         self._defines = False
         self._declarations: dict[str, Declaration | None] | None = None
 
@@ -51,6 +73,7 @@ class ImplicitTransaction:
         if self._refusal is None:
             message = f"a write has failed with {type(error).__name__}: roll back, and repeat the transaction"
             self._refusal = error if isinstance(error, Error) else TransactionRollbackError(message)
+        self.batch = None
 
     def run(
         self, statement: str, parameters: Sequence[object], *, has_rows: bool, timeout_s: float | None = None
@@ -59,6 +82,7 @@ class ImplicitTransaction:
 
         `timeout_s` applies only after the transaction has fallen back to a read-only snapshot.
         """
+        self.end_batch()
         self.has_writes |= may_change(statement)
         if first_word(statement) in DEFINING:
             self._defines, self._declarations = True, None
@@ -82,17 +106,21 @@ class ImplicitTransaction:
             statement, *parameters, as_of_seq=self._open.read_seq, timeout_s=timeout_s
         )
 
-    def run_again(self, statement: str, parameter_sets: Iterable[Sequence[object]]) -> int:
-        """Repeat the write that has just run, in batches of parameter sets. Returns the number of rows."""
-        bodies: list[Raw] = []
-        count = size_bytes = 0
-        for each in parameter_sets:
-            body = encode_json({"statement": statement, **parameter_members(each)})
-            if len(bodies) == BATCH_STATEMENTS_MAX or size_bytes + len(body) > BATCH_SIZE_BYTES:
-                count, bodies, size_bytes = count + self._run_writes(bodies), [], 0
-            bodies.append(Raw(body))
-            size_bytes += len(body)
-        return count + self._run_writes(bodies)
+    def begin_batch(self, statement: str) -> Batch:
+        """Begin to repeat the write that has just run. Any other statement, or the commit, ends the batch."""
+        self.batch = Batch(statement, self._run_writes)
+        return self.batch
+
+    def end_batch(self) -> None:
+        """Send the sets that wait. A failure prevents the commit."""
+        batch, self.batch = self.batch, None
+        try:
+            if batch is not None:
+                with translated():
+                    batch.send()
+        except BaseException as error:
+            self.note_failed_write(error)
+            raise
 
     def _run_writes(self, bodies: list[Raw]) -> int:
         count = 0
@@ -132,6 +160,8 @@ class ImplicitTransaction:
         return self._ledger.tables()
 
     def commit(self) -> None:
+        with suppress(Error):  # It is raised below, as the refusal.
+            self.end_batch()
         if self.has_writes and self._refusal is None and self._open is not None:
             self._open.commit()
             return
@@ -140,5 +170,6 @@ class ImplicitTransaction:
             raise self._refusal
 
     def abort(self) -> None:
+        self.batch = None
         if self._open is not None:
             self._open.abort()
