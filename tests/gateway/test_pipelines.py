@@ -1,5 +1,6 @@
 """Pipelined writes share requests, and get the answers that PostgreSQL gives."""
 
+import asyncio
 import json
 
 import asyncpg
@@ -9,6 +10,7 @@ from psycopg.conninfo import make_conninfo
 from pygwire.messages import Bind, Describe, Execute, Flush, Parse, Query, Sync
 
 from stele.client.transport.http import Request, Transport
+from stele.gateway.transactions import Transactions
 from stele.wire.transactions import BATCH_SIZE_BYTES, BATCH_STATEMENTS_MAX
 from tests.gateway.frontend import Frontend, errors
 from tests.gateway.test_savepoints import watched  # noqa: F401
@@ -137,6 +139,23 @@ async def test_sets_with_their_own_parse_share_requests(watched, database, curso
         await cursor(other).executemany("INSERT INTO t VALUES (%s, %s)", [(n, "x") for n in range(100)])
     assert len(sent) < 50
     assert await connection.fetchval("SELECT count(*) FROM t") == 100
+
+
+async def test_a_pipelined_write_that_locks_rows_keeps_its_transaction_open(watched, database, monkeypatch):  # noqa: F811
+    (connection, sent), kept = watched, []
+    monkeypatch.setattr(Transactions, "keep_open", lambda self: kept.append(self))
+    take = "DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE)"
+    writes = literal(*[f"INSERT INTO t VALUES ({n})" for n in range(5)], take, take)  # noqa: S608
+
+    def pipeline():
+        with Frontend(connection._addr[1]) as client:
+            client.log_in(database.name)
+            return client.exchange(*writes, Sync())
+
+    assert not errors(await asyncio.to_thread(pipeline))
+    assert any(one.path.endswith("/statements") for one in sent)
+    assert len(kept) == 2
+    assert await connection.fetchval("SELECT min(id) FROM t") == 2
 
 
 async def test_a_node_without_batches_is_called_too_old(watched, monkeypatch):  # noqa: F811
