@@ -20,6 +20,7 @@ from stele.query.syntax.schema import Table
 from stele.rules.table import TableEntry
 from tests.gateway.conftest import running_gateway
 from tests.node.served import ServedNode
+from tests.postgres_server import postgres, postgres_server  # noqa: F401
 from tests.waiting import HANG_S, eventually
 
 pytestmark = pytest.mark.system
@@ -165,23 +166,87 @@ def test_only_the_returned_rows_are_locked_and_in_their_mode(shop):
     assert outcome(shop.b, "SELECT id FROM t WHERE id = 3 FOR UPDATE NOWAIT") == [(3,)]
 
 
-@pytest.mark.parametrize(
-    ("statement", "locked"),
-    [
-        ("SELECT * FROM (SELECT id FROM t WHERE tag = 'y' FOR UPDATE) x WHERE id = 3 LIMIT 1", [2, 3]),
-        ("WITH w AS (SELECT n FROM t ORDER BY id LIMIT 1 OFFSET 1 FOR SHARE) SELECT count(*) FROM w", [2]),
-        ("SELECT EXISTS (SELECT 1 FROM t WHERE code = 'a' FOR UPDATE)", [1]),
-        ("SELECT (SELECT n FROM t u WHERE u.id = t.id + 1 FOR UPDATE) FROM t WHERE id = 2", [3]),
-        ("UPDATE t SET n = 1 WHERE id + 1 IN (SELECT id FROM t ORDER BY id DESC LIMIT 1 FOR UPDATE)", [2, 3]),
-        ("DELETE FROM child WHERE t IN (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE)", [1]),
-        ("INSERT INTO child (id) SELECT '7' FROM t WHERE id = 2 FOR SHARE", [2]),
-    ],
-)
-def test_a_subquery_locks_the_rows_that_it_yields(shop, statement, locked):
-    shop.a.execute("INSERT INTO child VALUES (1, 3)")
-    shop.a.execute(f"BEGIN; {statement}")
+ALL = "(SELECT * FROM t FOR UPDATE) x"
+LOCKING = [
+    "SELECT * FROM (SELECT id FROM t WHERE tag = 'y' FOR UPDATE) x WHERE id = 3 LIMIT 1",
+    "WITH w AS (SELECT n FROM t ORDER BY id LIMIT 2 FOR SHARE) SELECT count(*) FROM w",
+    "WITH w AS (SELECT * FROM t FOR UPDATE) SELECT id FROM w WHERE id = 2",
+    "SELECT EXISTS (SELECT 1 FROM t WHERE code = 'a' FOR UPDATE)",
+    "SELECT (SELECT n FROM t u WHERE u.id = t.id + 1 FOR UPDATE) FROM t WHERE id = 2",
+    "SELECT id FROM t WHERE id = 1 AND EXISTS (SELECT 1 FROM t u WHERE u.id = t.id + 1 FOR UPDATE)",
+    "UPDATE t SET n = 1 WHERE id + 1 IN (SELECT id FROM t ORDER BY id DESC LIMIT 1 FOR UPDATE)",
+    "DELETE FROM child WHERE t IN (SELECT id FROM t ORDER BY id LIMIT 1 FOR UPDATE)",
+    "INSERT INTO child (id) SELECT '7' FROM t WHERE id = 2 FOR SHARE",
+    # The conditions around a subquery apply first, unless it has a limit.
+    f"SELECT id FROM {ALL} WHERE id = 2",
+    f"SELECT id FROM (SELECT * FROM {ALL}) y WHERE 6 / id = 3",
+    f"SELECT count(*), min(id) FROM {ALL} WHERE tag = 'y'",
+    f"SELECT max(id) FROM {ALL}",
+    f"SELECT DISTINCT ON (tag) id FROM {ALL} WHERE id > 1 ORDER BY tag, id",
+    f"SELECT * FROM (SELECT id, rank() OVER (ORDER BY id) FROM {ALL} WHERE id > 1) y WHERE id = 3",
+    f"SELECT 1 WHERE 2 IN (SELECT id FROM {ALL} WHERE code = 'b')",
+    f"SELECT id FROM {ALL} WHERE id = 1 UNION ALL SELECT 7",
+    f"UPDATE child SET id = 2 FROM {ALL} WHERE x.id = 2",
+    f"DELETE FROM child USING {ALL} WHERE x.id = 1 AND child.id = x.id",
+    f"INSERT INTO child (id) SELECT id FROM {ALL} WHERE id = 2",
+    "SELECT id FROM (SELECT id FROM t ORDER BY id LIMIT 2 FOR UPDATE) x WHERE id = 2",
+    "SELECT u.id FROM t, LATERAL (SELECT id FROM t u WHERE u.id = t.id + 1 FOR UPDATE) u WHERE t.id = 1",
+    "SELECT x.id FROM t LEFT JOIN (SELECT id FROM t WHERE id = 2 FOR UPDATE) x USING (id) ORDER BY 1",
+    "SELECT count(*) FROM t LEFT JOIN (SELECT id FROM t WHERE id = 2 FOR UPDATE) x USING (id)",
+    # A clause reaches the tables of subqueries in FROM.
+    "SELECT * FROM (SELECT * FROM t WHERE id = 1) x FOR UPDATE",
+    "SELECT * FROM (SELECT 1 FROM (TABLE t) x WHERE id = 2) y FOR SHARE OF y",
+    "SELECT * FROM (TABLE t) x ORDER BY id DESC LIMIT 1 FOR UPDATE",
+    "SELECT * FROM (SELECT id FROM t ORDER BY id LIMIT 2) x WHERE id = 2 FOR UPDATE",
+    "SELECT * FROM (TABLE t) x JOIN (TABLE t) y ON y.id = x.id + 1 WHERE x.id = 1 FOR UPDATE OF y",
+    "SELECT * FROM (SELECT a.id FROM t a, t b WHERE b.id = a.id + 2) x FOR UPDATE",
+    "SELECT * FROM (SELECT id FROM t WHERE id IN (SELECT id + 1 FROM t WHERE id = 1)) x FOR UPDATE",
+    "SELECT * FROM t JOIN (VALUES (2)) v (id) USING (id) FOR UPDATE",
+    "SELECT * FROM t, (SELECT count(*) FROM t) x WHERE id = 3 FOR UPDATE OF t",
+    "WITH w AS (TABLE t) SELECT * FROM (TABLE w) x WHERE id = 1 FOR UPDATE",
+    "SELECT * FROM (SELECT count(*) FROM t) x FOR UPDATE",
+    "SELECT * FROM (SELECT id FROM t UNION SELECT 7) x FOR UPDATE",
+]
+
+
+def locked_by(statement, holder, other, keys=(1, 2, 3)):
+    """A statement's outcome, and the rows of `t` that it locks."""
+    found = outcome(holder, f"BEGIN; {statement}")
     probe = "SELECT id FROM t WHERE id = {} FOR UPDATE NOWAIT"
-    assert [key for key in (1, 2, 3) if outcome(shop.b, probe.format(key)) == "55P03"] == locked
+    locked = [key for key in keys if outcome(other, probe.format(key)) == "55P03"]
+    holder.execute("ROLLBACK")
+    return found, locked
+
+
+def test_subqueries_lock_the_rows_that_postgres_locks(shop, postgres):  # noqa: F811
+    with (
+        psycopg.connect(postgres.dsn, autocommit=True) as holder,
+        psycopg.connect(postgres.dsn, autocommit=True) as other,
+    ):
+        holder.execute(SCHEMA)
+        for each in (holder, shop.a):
+            each.execute("INSERT INTO child VALUES (1, NULL), (3, NULL)")
+        found = {each: locked_by(each, shop.a, shop.b) for each in LOCKING}
+        assert found == {each: locked_by(each, holder, other) for each in LOCKING}
+
+
+def test_a_subquery_locks_the_rows_after_its_offset(shop):
+    statement = "WITH w AS (SELECT n FROM t ORDER BY id LIMIT 1 OFFSET 1 FOR SHARE) SELECT count(*) FROM w"
+    assert locked_by(statement, shop.a, shop.b) == ([(1,)], [2])
+
+
+def test_unused_and_repeated_rows_do_not_count_towards_the_limit_of_locks(shop):
+    shop.a.execute("INSERT INTO t (id) SELECT n FROM generate_series(4, 2000) n")
+    shop.a.execute("INSERT INTO child VALUES (1, 999)")
+    for statement in (
+        f"SELECT id FROM {ALL} WHERE id = 999",
+        f"SELECT id FROM {ALL} ORDER BY abs(id - 999) LIMIT 1",
+        f"SELECT max(x.id) FROM {ALL} JOIN child ON child.t = x.id",
+        f"DELETE FROM child USING {ALL} WHERE child.t = x.id RETURNING x.id",
+    ):
+        assert locked_by(statement, shop.a, shop.b, (1, 999)) == ([(999,)], [999]), statement
+    repeating = f"SELECT count(*) FROM {ALL}, t WHERE x.id IN (1, 999)"
+    assert locked_by(repeating, shop.a, shop.b, (1, 2, 999)) == ([(4000,)], [1, 999])
 
 
 def test_a_write_waits_for_the_row_of_its_subquery_and_then_takes_the_next(shop):

@@ -18,6 +18,7 @@ from tests.storage.driver import LEDGER, Driver, committed
 
 SIZES = 100, 500
 BOTH = "(SELECT id, c, 'new' AS kind FROM t UNION ALL SELECT id, c, 'old' FROM t WHERE s = 'paid') u"
+NEXT_JOB = "SELECT id FROM t WHERE s = 'new' ORDER BY c, n LIMIT 1 FOR UPDATE"
 GROUPS = "(SELECT c, count(*) AS k, sum(n) AS total, avg(n) AS mean FROM t GROUP BY c) g"
 
 
@@ -111,6 +112,21 @@ def test_a_subquery_stops_early(drivers, text, is_postgres):
 )
 def test_conditions_and_limits_reach_the_table(drivers, text, parameters):
     check_cheap(drivers, text, *parameters)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"UPDATE t SET n = 1 WHERE id IN ({NEXT_JOB}) RETURNING id",
+        f"UPDATE t SET n = 1 WHERE id = ({NEXT_JOB}) RETURNING id",
+        f"WITH job AS ({NEXT_JOB}) UPDATE t SET n = 1 FROM job WHERE t.id = job.id RETURNING t.id",
+        "SELECT id FROM (SELECT * FROM t FOR UPDATE) x WHERE id = 77",
+        "SELECT sum(n) FROM (SELECT * FROM t FOR UPDATE) x WHERE c = 3",
+        "SELECT * FROM (SELECT * FROM t) x ORDER BY id LIMIT 1 FOR UPDATE",
+    ],
+)
+def test_a_subquery_that_locks_reads_few_rows(drivers, text):
+    check_cheap(drivers, text)
 
 
 @pytest.mark.parametrize(

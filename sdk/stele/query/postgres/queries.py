@@ -13,9 +13,10 @@ from stele.query.execute.sorting import ROWS_MAX
 from stele.query.postgres import casts, counter_functions, mirrors, syntax, volatile
 from stele.query.postgres.expressions import shared, sort_by, with_base
 from stele.query.postgres.grouping import group_keys
-from stele.query.postgres.locks import Lock, locking
+from stele.query.postgres.locks import locking, locking_matches
 from stele.query.postgres.scopes import (
     Column,
+    Lock,
     NamedQuery,
     Namespace,
     Range,
@@ -45,11 +46,19 @@ _STAR = (syntax.Target(syntax.ColumnName(None, None)),)
 class QueryAnalyzer(SourceAnalyzer):
     def query(self, node: syntax.Query, scope: Scope, *, keeps_unknown: bool = False) -> Relation:
         """Analyze a query. `keeps_unknown` leaves bare strings and parameters for the caller to type."""
+        found, locks = self.query_with_keys(node, scope, keeps_unknown=keeps_unknown)
+        rows = locking(self.source(found.node, "row"), len(found.columns), locks) if locks else found.node
+        return Relation(rows, found.columns)
+
+    def query_with_keys(
+        self, node: syntax.Query, scope: Scope, *, keeps_unknown: bool = False
+    ) -> tuple[Relation, list[Lock]]:
+        """As `query`, but the caller must note the locks on its rows."""
         scope, body = self.with_queries(node.named, scope), node.body
         if isinstance(body, syntax.Select):
-            before, self.needs_keys = self.needs_keys, bool(node.locked)
+            before, self.locked = self.locked, node.locked
             source, own = self.from_list(body.sources, scope) if body.sources else (None, Namespace())
-            self.needs_keys = before
+            self.locked = before
             return self._select(node, body, source, scope.nested(own), keeps_unknown=keeps_unknown)
         if node.locked:
             raise unsupported("FOR UPDATE with VALUES or a set operator", node.at)
@@ -58,12 +67,23 @@ class QueryAnalyzer(SourceAnalyzer):
         else:
             found = self._chain(body, scope)
             if not (node.order or node.limit or node.offset):
-                return found
+                return found, []
             for each in node.order:
                 if not isinstance(each.expression, syntax.Number) and _bare_name(each.expression) is None:
                     raise unsupported("an expression in ORDER BY of UNION, INTERSECT or EXCEPT", each.at)
             source, own = self.derived(found, syntax.Alias("row"))
         return self._select(node, syntax.Select(_STAR, at=node.at), source, scope.nested(own))
+
+    def _query_in_from(self, node: syntax.Derived, scope: Scope) -> tuple[tree.Source, Namespace]:
+        """Analyze a subquery in FROM. The locking clauses around it apply to all its tables."""
+        query, name = node.query, node.alias.name
+        outer = [each for each in self.locked if each.table is None or each.table.text == name]
+        if not isinstance(query.body, syntax.Values):
+            query = replace(query, locked=(*query.locked, *[each._replace(table=None) for each in outer]))
+        if query.limit or query.offset:
+            return self.derived(self.query(query, scope), node.alias)
+        found, locks = self.query_with_keys(query, scope)
+        return self.derived(found, node.alias, locks)
 
     def _plain_call(self, node: syntax.Call, scope: Scope) -> Typed:
         if node.name not in counter_functions.FUNCTIONS:
@@ -94,7 +114,7 @@ class QueryAnalyzer(SourceAnalyzer):
         scope: Scope,
         *,
         keeps_unknown: bool = False,
-    ) -> Relation:
+    ) -> tuple[Relation, list[Lock]]:
         """Analyze a SELECT's clauses in PostgreSQL's order, which decides the types of parameters."""
         scope = self._with_windows(node, scope).within("", allows_aggregates=True)
         columns = self.targets(node.targets, scope)
@@ -125,20 +145,21 @@ class QueryAnalyzer(SourceAnalyzer):
             keys = [self.reads.get(each.node, each.node) for each in grouped_by]
             group = group_keys(keys, uses, scope.own, node.at)
         distinct = node.distinct or bool(distinct_on)
-        if query.locked and (is_grouped or distinct or any(tree.own_parts(uses, tree.Window))):
-            raise unsupported("FOR UPDATE with DISTINCT, groups or window functions", node.at)
-        keys_locked: list[tree.Node] = []
-        locks: list[Lock] = []
+        keyed = [pair for each in scope.own.ranges for pair in each.locks.items()]
+        if is_grouped or distinct or any(tree.own_parts(uses, tree.Window)):
+            if query.locked:
+                raise unsupported("FOR UPDATE with DISTINCT, groups or window functions", node.at)
+            where, keyed = locking_matches(where, scope.own), []
         for lock, rows in _locked(query.locked, source, scope.own):
             # Read access must not be enough to delay writers. The commit checks a KEY SHARE.
             if rows.table in self.writable and lock.strength != "KEY SHARE" and rows.stored_key is not None:
-                column = column_key(len(values) + len(keys_locked))
-                locks.append(Lock(column, rows.table, lock.strength == "SHARE", lock.may_wait))
-                keys_locked.append(rows.stored_key.node)
+                own = Lock("", rows.table, lock.strength == "SHARE", lock.may_wait)
+                keyed.append((rows.stored_key.node, own))
+        locks = [one._replace(column=column_key(place)) for place, (_, one) in enumerate(keyed, len(values))]
         if not (is_grouped or distinct):
             order = tuple([replace(each, expression=mirrors.stored_key(each.expression)) for each in order])
         found = tree.Select(
-            result_columns([*values, *distinct_on, *keys_locked]),
+            result_columns([*values, *distinct_on, *[key for key, _ in keyed]]),
             source,
             distinct,
             where and mirrors.indexable(where),
@@ -154,11 +175,7 @@ class QueryAnalyzer(SourceAnalyzer):
         if distinct_on:
             wider, shown = self.opened(Relation(found, tuple(columns)))
             found = tree.Select(result_columns([each.node for each in shown]), wider, at=node.at)
-        if query is self.statement:
-            self.locks = locks
-        elif locks:
-            found, self.locks_in_subquery = locking(self.source(found, "row"), len(values), locks), True
-        return Relation(found, tuple(columns))
+        return Relation(found, tuple(columns)), locks
 
     def _with_windows(self, node: syntax.Select, scope: Scope) -> Scope:
         for name, window in node.windows:

@@ -39,6 +39,15 @@ class Relation(NamedTuple):
     columns: tuple[Column, ...]
 
 
+class Lock(NamedTuple):
+    """A lock on each row of a query. The hidden `column` has the row's key in `table`."""
+
+    column: str
+    table: str
+    is_shared: bool
+    may_wait: bool
+
+
 class Range(NamedTuple):
     """One table, subquery or function in FROM.
 
@@ -55,6 +64,8 @@ class Range(NamedTuple):
     stored_key: Typed | None = None
     table: str = ""
     """The stored name of a table."""
+    locks: Mapping[tree.Node, Lock] = MappingProxyType({})
+    """The locks that a subquery hands over, by the expressions that read their keys."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,10 +11,10 @@ from msgspec import structs
 from stele.query.errors import suggestion
 from stele.query.postgres import casts, functions, mirrors, operators, syntax
 from stele.query.postgres.expressions import ExpressionAnalyzer, joined, shared
-from stele.query.postgres.locks import Lock
 from stele.query.postgres.scopes import (
     STORED_KEY,
     Column,
+    Lock,
     Namespace,
     Range,
     Relation,
@@ -97,13 +97,8 @@ class SourceAnalyzer(ExpressionAnalyzer):
         self.past_tables: dict[str, tree.PastTable] = {}
         self.reads: dict[tree.Node, tree.Node] = {}
         """Maps each table column's typed expression to the raw document field that the expression reads."""
-        self.statement: syntax.Query | None = None
-        """The whole statement, if it is a query."""
-        self.locks: list[Lock] = []
-        """The locks on the rows of that query."""
-        self.locks_in_subquery = False
-        self.needs_keys = False
-        """Whether the query whose FROM is being analyzed locks its rows."""
+        self.locked: tuple[syntax.Locking, ...] = ()
+        """The locking clauses of the query whose FROM is being analyzed."""
         self._composites: list[syntax.Node] = []
 
     def expression(self, node: syntax.Node, scope: Scope) -> Typed:
@@ -138,8 +133,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
             case syntax.Join():
                 return self._join(node, scope, earlier)
             case syntax.Derived():
-                relation = self.query(node.query, scope.nested(earlier) if node.is_lateral else scope)
-                return self.derived(relation, node.alias)
+                return self._query_in_from(node, scope.nested(earlier) if node.is_lateral else scope)
             case syntax.FunctionTable():
                 return self._function(node, scope.nested(earlier).within("functions in FROM"))
             case syntax.PastTable():
@@ -155,10 +149,15 @@ class SourceAnalyzer(ExpressionAnalyzer):
                 return self.table(self._readable(node.name, self._present), node.name.at, node.alias)
         raise TypeError(f"FROM cannot have {type(node).__name__}")
 
-    def derived(self, relation: Relation, alias: syntax.Alias) -> tuple[tree.Source, Namespace]:
+    def _query_in_from(self, node: syntax.Derived, scope: Scope) -> tuple[From, Namespace]:
+        raise NotImplementedError
+
+    def derived(
+        self, relation: Relation, alias: syntax.Alias, locks: Sequence[Lock] = ()
+    ) -> tuple[tree.Source, Namespace]:
         source, values = self.opened(relation, alias.name)
         columns = [Column(each.name, value) for each, value in zip(relation.columns, values, strict=True)]
-        return source, _entry(source, alias, columns)
+        return source, _entry(source, alias, columns, locks=locks)
 
     # Tables.
 
@@ -179,7 +178,7 @@ class SourceAnalyzer(ExpressionAnalyzer):
         alias = alias or syntax.Alias(entry.label)
         declaration = entry.declaration or Declaration()
         has_key = not declaration.fields or STORED_KEY in self.text  # Plans without the key are faster.
-        source = self.source(exact(entry.name, at), alias.name, has_key=has_key or self.needs_keys)
+        source = self.source(exact(entry.name, at), alias.name, has_key=has_key or bool(self.locked))
         if source.key is not None and not declaration.fields:
             key = replace(source.key, scoped=True)
             columns = [Column("key", Typed(key, TEXT)), Column("data", self._column(read(source), JSONB))]
@@ -326,14 +325,19 @@ class SourceAnalyzer(ExpressionAnalyzer):
 
 
 def _entry(
-    source: tree.Source, alias: syntax.Alias, columns: Sequence[Column], key: Sequence[tree.Node] = ()
+    source: tree.Source,
+    alias: syntax.Alias,
+    columns: Sequence[Column],
+    key: Sequence[tree.Node] = (),
+    locks: Sequence[Lock] = (),
 ) -> Namespace:
     variables = tuple([each.text for each in (source.name, source.key) if each is not None])
     named = renamed(columns, alias.columns)
     row = None if isinstance(source.expression, tree.Call) else read(source)
     stored_key = None if source.key is None else Typed(replace(source.key, scoped=True), TEXT)
     table = source.expression.text if isinstance(source.expression, tree.Name) else ""
-    return Namespace((Range(alias.name, named, variables, tuple(key), row, stored_key, table),), named)
+    by_key = {read(source, each.column): each for each in locks}
+    return Namespace((Range(alias.name, named, variables, (*key,), row, stored_key, table, by_key),), named)
 
 
 def _used(side: Namespace, name: str, at: int) -> Typed:

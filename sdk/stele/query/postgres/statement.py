@@ -25,11 +25,11 @@ from stele.query.postgres.compiler import TypedCompiler
 from stele.query.postgres.conversions import conversion
 from stele.query.postgres.definitions import definition
 from stele.query.postgres.key_commands import key_command
-from stele.query.postgres.locks import Lock, note_locks
+from stele.query.postgres.locks import note_locks
 from stele.query.postgres.long_names import with_names_cut
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.relations import all_names
-from stele.query.postgres.scopes import Column, Scope, column_key
+from stele.query.postgres.scopes import Column, Lock, Scope, column_key
 from stele.query.postgres.sqlstates import Failed
 from stele.query.postgres.tokens import calls
 from stele.query.postgres.types import UNKNOWN
@@ -79,7 +79,7 @@ class PostgresPlan(Plan):
     """The time and block arguments of AS OF, history() and changes()."""
 
     locks: tuple[Lock, ...] = ()
-    """As `SourceAnalyzer.locks`."""
+    """The locks on each row of the result."""
 
     def check_parameters(self, count: int) -> None:
         _check_count(self.readers, count)
@@ -161,13 +161,12 @@ def _plan(
         )
         made = PostgresPlan(0, _no_rows, changes=changes, tree=node, command=query.command)
     else:
-        analyzer.statement = query
-        node, columns = analyzer.query(query, Scope())
+        (node, columns), locks = analyzer.query_with_keys(query, Scope())
         planner = _planner(analyzer, indexes, rewrites)
         found = planner.statement(
             cast("tree.Select | tree.SetOperation", node), EngineScope((*tables, *analyzer.past_tables))
         )
-        made = PostgresPlan(0, collected(found), found, tree=node, locks=tuple(analyzer.locks))
+        made = PostgresPlan(0, collected(found), found, tree=node, locks=tuple(locks))
     made = _described(made, columns, analyzer, planner)
     return _explained(made, planner.steps) if is_explained else made
 
@@ -302,8 +301,6 @@ def _planner(
     declared = {name: each for name, each in analyzer.declarations.items() if each is not None}
     unreadable = frozenset(analyzer.writable).difference(analyzer.tables)
     past, scope = analyzer.past_tables, EngineScope(analyzer.tables)
-    if analyzer.locks_in_subquery:  # Other rewrites may change for which rows a subquery runs.
-        rewrites &= {Rewrite.EARLY_STOP}
     binder = Binder(analyzer.text, replace(POSTGRES, rewrites=rewrites), unreadable, declared)
     return QueryPlanner(
         binder, Steps(), with_committed(indexes, past, scope), past, compiler_type=TypedCompiler

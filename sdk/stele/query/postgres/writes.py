@@ -14,6 +14,7 @@ from stele.query.postgres.columns import assigned, default_of
 from stele.query.postgres.conflicts import Insertion, inferred
 from stele.query.postgres.constraints import Constraints, Unique
 from stele.query.postgres.identity import next_numbers
+from stele.query.postgres.locks import locking_matches
 from stele.query.postgres.queries import QueryAnalyzer
 from stele.query.postgres.relations import table_named
 from stele.query.postgres.scopes import Column, Namespace, Relation, Scope, exact, read, result_columns
@@ -199,8 +200,8 @@ class _WriteAnalyzer:
             self._analyzer.from_list(node.sources, self._outer) if node.sources else (None, Namespace())
         )
         scope = self._outer.nested(self._own + names)
-        where = node.where and self._analyzer.condition(node.where, scope.within("WHERE"), "WHERE")
-        where = where and mirrors.indexable(where)
+        where = self._analyzer.optional(node.where, scope.within("WHERE"), "WHERE")
+        where = locking_matches(where and mirrors.indexable(where), scope.own)
         returning, columns = self._returning(scope)
         assigned_fields = self._columns([name for name, _ in node.assignments], "42601")
         check = partial(self._constraints.checked, columns={each.name for each in assigned_fields})
