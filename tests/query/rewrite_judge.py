@@ -42,14 +42,14 @@ _SMALL_BUDGETS = {
     "stele.query.plan.ordered_reading.ORDERED_KEYS_MIN": (4, 256),
     "stele.query.plan.ordered_reading.ORDERED_KEY_DOCUMENTS": (1, 32),
     "stele.query.plan.ordered_reading.ORDERED_KEY_ENTRIES": (1,),
+    "stele.query.plan.ordered_reading.UNCOUNTED_DOCUMENTS": (2,),
     "stele.query.plan.ordered_reading.WANTED_ROW_DOCUMENTS": (1, 8),
     "stele.query.plan.rewrites.counted_choice.LOOKUP_CAPS_ENTRIES": ((2, 64),),
     "stele.query.plan.rewrites.counted_choice.LOOKUP_DOCUMENTS": (0,),
     "stele.query.plan.rewrites.counted_choice.ROUNDS": (((2, 16), (5, 64)), ((1, 4), (3, 64))),
-    "stele.query.plan.rewrites.counted_choice.UNCOUNTED_DOCUMENTS": (2,),
     "stele.query.plan.rewrites.limit_before_join.PASS_GROWTH": (2,),
     "stele.query.plan.rewrites.narrowed_join.BUDGET_DOCUMENTS_MIN": (2, 8, 256),
-    "stele.query.plan.rewrites.narrowed_join.PEEKED_DOCUMENTS": (2,),
+    "stele.query.plan.rewrites.narrowed_join.UNCOUNTED_DOCUMENTS": (2,),
 }
 """Constants, and values with which small tables reach what only large ones would."""
 _MOVING_ORDERS = frozenset((Rewrite.MERGED_SUBQUERY, Rewrite.PUSHED_LIMIT))

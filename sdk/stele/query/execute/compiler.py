@@ -68,7 +68,7 @@ from stele.query.syntax.tree import (
     Window,
     WorkingTable,
     chain,
-    outermost,
+    is_fixed_in_run,
 )
 from stele.query.values import like, operators, types
 from stele.query.values.decimals import NUMBER_TYPES
@@ -766,7 +766,7 @@ class Compiler:
 
 def _once_per_run(evaluate: Evaluate, node: Node) -> Evaluate:
     """Evaluate an operand such as `DATE '2026-12-30' - INTERVAL '90 days'` once per run."""
-    if not isinstance(node, (Call, Cast, Operation, AsTime, Coerced)) or not _is_constant(node):
+    if not isinstance(node, (Call, Cast, Operation, AsTime, Coerced)) or not is_fixed_in_run(node):
         return evaluate
 
     def compute(row: Row) -> Value:
@@ -776,14 +776,6 @@ def _once_per_run(evaluate: Evaluate, node: Node) -> Evaluate:
         return built[compute]
 
     return compute
-
-
-def _is_constant(node: object) -> bool:
-    """Whether an expression is the same for all rows. Routines are not: they may be volatile."""
-    return all(
-        isinstance(part, Call) and part.routine is None and _is_constant(part.arguments)
-        for part in outermost(node, (Name, Select, SetOperation, Aggregate, Window, WorkingTable, Call))
-    )
 
 
 def _extreme(compute: Callable[..., Value], is_greatest: bool) -> Callable[..., Value]:

@@ -13,7 +13,7 @@ from typing import NamedTuple, TypeVar
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.run import Evaluate, Row, Unbound, once_a_run
 from stele.query.syntax import tree
-from stele.query.syntax.tree import Call, Name, Node, Operation, Path, outermost, terms_of
+from stele.query.syntax.tree import Name, Node, Operation, Path, terms_of
 from stele.query.values.model import Value
 from stele.query.values.order import ABSENT, SCALARS, order_key
 from stele.query.values.tuple_index import TupleIndex
@@ -21,7 +21,6 @@ from stele.query.values.tuple_index import TupleIndex
 HASHED_BRANCHES_MIN = 4
 """Fewer branches are evaluated faster than they are looked up."""
 
-_VARYING = (Name, Call, tree.Select, tree.SetOperation, tree.Aggregate, tree.Window, tree.WorkingTable)
 _T = TypeVar("_T")
 
 
@@ -41,7 +40,7 @@ class TupleSet(NamedTuple):
                 if not isinstance(term, Operation) or term.operator != "=":
                     return None
                 column, value = term.operands if _is_column(term.operands[0]) else term.operands[::-1]
-                if not _is_column(column) or not _is_constant(value) or column in equated:
+                if not _is_column(column) or not tree.is_fixed_in_run(value) or column in equated:
                     return None
                 equated[column] = value
             if equated.keys() != found[0].keys():
@@ -90,14 +89,3 @@ def _is_column(node: Node) -> bool:
     if isinstance(node, Path):
         return isinstance(node.root, Name) and all(isinstance(each, tree.Field) for each in node.steps)
     return isinstance(node, Name)
-
-
-def _is_constant(node: object) -> bool:
-    """Whether an expression has one value in a run. Volatile functions take the context, or no argument."""
-    return isinstance(node, tree.Literal_ | tree.Parameter) or all(
-        isinstance(part, Call)
-        and bool(part.arguments)
-        and (part.routine is None or part.routine.passing == "known")
-        and _is_constant(part.arguments)
-        for part in outermost(node, _VARYING)
-    )

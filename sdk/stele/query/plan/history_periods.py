@@ -24,7 +24,7 @@ from stele.query.values.model import Value
 from stele.query.values.names import fold
 from stele.query.values.order import NUMBER, TIME
 from stele.query.values.ranges import Bound, Span
-from stele.query.values.timestamps import Timestamp
+from stele.query.values.timestamps import EPOCH_NS
 
 
 class _Blocks(IndexField):
@@ -34,7 +34,6 @@ class _Blocks(IndexField):
         return [ranges.compared(operator, value)]
 
 
-_EPOCH_NS = Timestamp(1970).instant_ns
 _HELD: dict[tuple[str, ...], tuple[IndexField, int]] = {
     BLOCK_PATH: (_Blocks("", lambda _: Contents(kinds=1 << NUMBER)), NUMBER),
     TIME_PATH: (IndexField("time", lambda _: Contents()), TIME),
@@ -80,7 +79,7 @@ class PeriodReading(NamedTuple):
         are_exact = all(_spans([each], _path(each.path), row) != [ranges.ANY] for each in self.terms)
         return Period(
             *self._bounds(BLOCK_PATH, lambda seq: (NUMBER, seq), row),
-            *self._bounds(TIME_PATH, lambda time_us: (TIME, _EPOCH_NS + time_us * 1000), row),
+            *self._bounds(TIME_PATH, lambda time_us: (TIME, EPOCH_NS + time_us * 1000), row),
             self.limit(row) if self.limit and are_exact else None,
         )
 

@@ -20,7 +20,7 @@ from stele.query.values.indexed import IndexField
 from stele.query.values.key_ranges import integer_ranges
 from stele.query.values.order import NUMBER, TEXT, TIME, order_key
 from stele.query.values.ranges import Bound, Span
-from stele.query.values.timestamps import Timestamp
+from stele.query.values.timestamps import EPOCH_NS, Timestamp
 from stele.rules.declaration import PRECISION_MAX, Declaration, Field, folded
 from stele.rules.keys import derived_key, key_fields
 
@@ -31,7 +31,7 @@ LISTED_INTEGERS_MAX = 100
 """More integers are read as ranges of texts, which also hold integers of other lengths."""
 
 _ALL = [("", "")]
-_EPOCH, _LAST = Timestamp(1970), Timestamp(9999, 12, 31)
+_LAST = Timestamp(9999, 12, 31)
 
 
 def prefix_terms(
@@ -98,6 +98,6 @@ def _time_text(field: Field, bound: Bound) -> str:
     """The stored text of a bound, up to its day or second; empty if there is no bound."""
     if len(bound) == 1 or not Timestamp(1).instant_ns <= bound[1] <= _LAST.instant_ns:
         return ""
-    text = Timestamp.at((bound[1] - _EPOCH.instant_ns) // 1000).in_utc
+    text = Timestamp.at((bound[1] - EPOCH_NS) // 1000).in_utc
     text += "0000-00-00T00:00:00"[len(text) :]
     return text[: len("0000-00-00" if field.type == "DATE" else "0000-00-00T00:00:00")]

@@ -52,7 +52,7 @@ Path = Callable[[IndexedTable, Row, Spend], Iterable[Documents]]
 
 
 class GiveUp(Exception):
-    """The first rows cannot be read in order at a low cost."""
+    """An attempt to read fewer documents cannot succeed at a low cost, so the access path goes on."""
 
 
 class Ends(NamedTuple):

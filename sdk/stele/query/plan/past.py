@@ -20,14 +20,12 @@ from stele.query.syntax.schema import Index
 from stele.query.syntax.tree import Literal_, Name, Node, PastTable
 from stele.query.values.model import plain
 from stele.query.values.names import COLUMNS
-from stele.query.values.timestamps import Timestamp
+from stele.query.values.timestamps import EPOCH_NS, Timestamp
 
 USER_TABLES = "information_schema.user_tables"
 """The table of tables. No other table has a dot in its name."""
 
 INFORMATION_SCHEMA = (USER_TABLES, COLUMNS)
-
-_EPOCH_NS = Timestamp(1970).instant_ns
 
 
 class Moment(msgspec.Struct, frozen=True):
@@ -156,6 +154,6 @@ def _moment(node: Node, compiler: Compiler, *, is_source_time: bool = False) -> 
         if not isinstance(found, Timestamp):
             expected = "a time" if is_source_time else "the number of a block, or a time"
             raise compiler.binder.failed(f"expected {expected} such as '2026-12-22T18:00:00Z'", node)
-        return Moment(time_us=(found.instant_ns - _EPOCH_NS) // 1000, is_source=is_source_time)
+        return Moment(time_us=(found.instant_ns - EPOCH_NS) // 1000, is_source=is_source_time)
 
     return moment

@@ -586,6 +586,18 @@ def has_query(node: object) -> bool:
     return any(outermost(node, (Select, SetOperation)))
 
 
+def is_fixed_in_run(node: object) -> bool:
+    """Whether an expression has one value for all rows of a run. Volatile functions take the context."""
+    varying = (Name, Select, SetOperation, Aggregate, Window, WorkingTable, Call)
+    rest = [] if isinstance(node, Literal_ | Parameter) else [node]
+    while rest:
+        for each in outermost(rest.pop(), varying):
+            if not isinstance(each, Call) or (each.routine and each.routine.passing == "context"):
+                return False
+            rest.append(each.arguments)
+    return True
+
+
 def own_parts(node: object, kind: type[_Part]) -> Iterator[_Part]:
     """The aggregates or windows of a query, without those in its subqueries."""
     return (each for each in outermost(node, (kind, Select, SetOperation)) if isinstance(each, kind))

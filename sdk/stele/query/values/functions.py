@@ -18,7 +18,7 @@ from stele.query.values.decimals import DeclaredDecimal
 from stele.query.values.model import MISSING, Bag, Value, is_known, is_number, plain
 from stele.query.values.operators import OF_JSON, TEXT_SIZE_MAX, text
 from stele.query.values.order import Key, equals, order_key, sort_key, unique
-from stele.query.values.timestamps import Timestamp
+from stele.query.values.timestamps import EPOCH_NS, Timestamp
 from stele.query.values.truncation import truncated
 
 Kind = Literal["text", "number", "whole", "time", "collection", "any"]
@@ -188,7 +188,7 @@ def _math(compute: Callable[..., float]) -> Callable[..., Value]:
 
 def _seconds(moment: Timestamp) -> Value:
     """Seconds since 1970."""
-    whole, rest = divmod(moment.instant_ns - _EPOCH.instant_ns, 10**9)
+    whole, rest = divmod(moment.instant_ns - EPOCH_NS, 10**9)
     return whole if rest == 0 else whole + rest / 10**9
 
 
@@ -200,8 +200,6 @@ def _time_of(seconds: Any) -> Value:
         raise EvaluationFailed(f"FROM_UNIXTIME: {seconds} is beyond the years 1 to 9999") from error
     return Timestamp.of(found)
 
-
-_EPOCH = Timestamp.parse("1970-01-01T00:00:00Z")
 
 FUNCTIONS: dict[str, Function] = {
     "ABS": _function(lambda value: value if value > 0 else SIGNS["-"](0, value), "number"),

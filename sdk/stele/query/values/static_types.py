@@ -13,14 +13,13 @@ from stele.format.errors import InvalidTime
 from stele.format.times import format_time
 from stele.query.values.decimals import DeclaredDecimal, as_number, digits_of
 from stele.query.values.model import Value, as_text, as_time, is_known, is_number
-from stele.query.values.timestamps import Timestamp
+from stele.query.values.timestamps import EPOCH_NS, Timestamp
 from stele.rules.declaration import PRECISION_MAX, Declaration, Field
 from stele.rules.documents import DECLARATIONS_CACHED
 
 NUMBERS = frozenset(("INT", "FLOAT", "DECIMAL"))
 TIMES = frozenset(("DATE", "TIMESTAMP"))
 
-_EPOCH_NS = Timestamp(1970).instant_ns
 _KINDS: dict[type, str] = {str: "STRING", bool: "BOOL", int: "INT", dict: "OBJECT"}
 
 
@@ -195,7 +194,7 @@ def _as_timestamp(value: Value) -> Value:
     found = as_time(value)
     if type(found) is not Timestamp or found.declared_type == "timestamp":
         return found
-    at_us, rest_ns = divmod(found.instant_ns - _EPOCH_NS, 1000)
+    at_us, rest_ns = divmod(found.instant_ns - EPOCH_NS, 1000)
     try:
         widened = found if rest_ns else Timestamp.declared(format_time(at_us))
     except InvalidTime:  # In UTC, the time is outside the years 1 to 9999.

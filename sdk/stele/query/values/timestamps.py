@@ -28,6 +28,7 @@ _NS_PER_S = 1_000_000_000
 _DAY_S = 86_400
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 DAY_NS = _DAY_S * _NS_PER_S
+EPOCH_NS = _EPOCH.toordinal() * DAY_NS
 _DAY_LAST = date.max.toordinal()
 
 _CYCLE_YEARS, _CYCLE_DAYS = 400, 146_097

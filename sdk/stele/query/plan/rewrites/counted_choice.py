@@ -23,7 +23,7 @@ from stele.query.plan.terms import Term
 from stele.query.syntax.schema import Index
 
 UNCOUNTED_DOCUMENTS = 32
-"""The documents of the planned index that are read before any count: its first page."""
+"""The documents of the planned index that are read before any count or attempt: its first page."""
 
 ROUNDS = ((UNCOUNTED_DOCUMENTS, 512), (256, 4_096))
 """After so many documents, look for an index with fewer than so many entries, which are sorted in memory."""

@@ -28,20 +28,10 @@ def is_harmless(node: object, binder: Binder) -> bool:
             rest += each
         elif isinstance(each, tree.Node):
             parts = _parts(each) if binder.dialect.has_resolved_names else _parts_in_partiql(each)
-            if parts is None and not _is_constant(each):
+            if parts is None and not tree.is_fixed_in_run(each):
                 return False
             rest.append(parts)
     return True
-
-
-def _is_constant(node: object) -> bool:
-    varying = (tree.Name, tree.Select, tree.SetOperation, tree.Aggregate, tree.Window, tree.WorkingTable)
-    return all(
-        isinstance(each, tree.Call)
-        and (each.routine is None or each.routine.passing != "context")
-        and _is_constant(each.arguments)
-        for each in tree.outermost(node, (*varying, tree.Call))
-    )
 
 
 def _parts(node: tree.Node) -> tuple[object, ...] | None:
@@ -85,6 +75,6 @@ def _parts_in_partiql(node: tree.Node) -> tuple[object, ...] | None:
         # These would spare some rows a comparison with a parameter of the wrong type.
         case tree.Operation("OR") | tree.Operation("NOT", (tree.Operation(),)) | tree.Case():
             return None
-        case tree.Like(pattern=pattern) if not _is_constant(pattern):
+        case tree.Like(pattern=pattern) if not tree.is_fixed_in_run(pattern):
             return None
     return _parts(node)

@@ -28,7 +28,8 @@ from stele.query.execute.run import LOOKUP_DOCUMENTS, Evaluate, Row, Rows, Table
 from stele.query.plan.access_path import RANGES_MAX, Access
 from stele.query.plan.index_reading import in_order_of
 from stele.query.plan.join_order import Chain, chain_of
-from stele.query.plan.rewrites.counted_choice import entries_up_to
+from stele.query.plan.ordered_reading import GiveUp
+from stele.query.plan.rewrites.counted_choice import UNCOUNTED_DOCUMENTS, entries_up_to
 from stele.query.plan.rewrites.failures import is_harmless
 from stele.query.plan.rewrites.join_partners import Partners, Required, is_closed, tested
 from stele.query.plan.sources import Found, Lead, SourcePlanner, Wishes, table_of
@@ -39,13 +40,6 @@ BUDGET_DOCUMENTS_MIN = 256
 """The first budget. The last adds one for each LOOKUP_DOCUMENTS of the table. Values count, too."""
 
 BUDGET_GROWTH = 4
-
-PEEKED_DOCUMENTS = 32
-"""A planned search that ends within this many documents needs no attempt."""
-
-
-class _GiveUp(Exception):
-    """An attempt exceeds its budget."""
 
 
 @dataclass
@@ -59,7 +53,7 @@ class _Run:
     def spend(self, documents: int) -> None:
         self.left -= documents
         if self.left < 0:
-            raise _GiveUp
+            raise GiveUp
 
 
 def narrowed_join(
@@ -183,9 +177,9 @@ class _Narrowing:
             run, table = self._run(row), row[0].tables[name]
             run.spend(LOOKUP_DOCUMENTS * is_joined)
             if not isinstance(table, Table) or (not access.fields and table.size > run.left):
-                raise _GiveUp
+                raise GiveUp
             if not is_joined and entries_up_to(table, access, row, run.left + 1) == run.left + 1:
-                raise _GiveUp
+                raise GiveUp
             for each in found.rows(row):
                 run.spend(1)
                 yield each
@@ -202,7 +196,7 @@ class _Narrowing:
             run.tried = budget
             for search in self.searches:
                 run.left = budget
-                with suppress(_GiveUp, EvaluationFailed):  # The planned path raises the error, if it counts.
+                with suppress(GiveUp, EvaluationFailed):  # The planned path raises the error, if it counts.
                     for value in self.values:  # The join would fail with them, even if it gets no row now.
                         value(row)
                     run.found = {each[-1]: each for each in search(row)}
@@ -215,8 +209,8 @@ class _Narrowing:
         # The planned path must not enter the read set before it is needed.
         rest: Iterator[Row] = chain.from_iterable(map(planned, [row]))
         if access.fields and not self.writes:
-            page = [*islice(rest, PEEKED_DOCUMENTS)]
-            rest, most = chain(page, rest), most if len(page) == PEEKED_DOCUMENTS else 0
+            page = [*islice(rest, UNCOUNTED_DOCUMENTS)]
+            rest, most = chain(page, rest), most if len(page) == UNCOUNTED_DOCUMENTS else 0
         budget = min(self.least, most) if is_short else most
 
         def allowed(budget: int) -> int:
