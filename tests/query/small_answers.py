@@ -252,6 +252,7 @@ class Shapes:
         return (
             f"SELECT {_listed(map(name, source.unique))} FROM {source.text}"
             f"{self.where(source, 0, 0, 1, also=[few])} ORDER BY {name(parent.columns[0])}"
+            f"{self.pick('', ' DESC')}{self.limit() if self.chance(0.7) else ''}"
         )
 
     def derived_page(self):

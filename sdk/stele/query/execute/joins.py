@@ -230,7 +230,8 @@ def _kinds(keys: tuple[tuple[Any, ...], ...]) -> tuple[int, ...]:
 class LookedUp:
     """Looks up the right side by key or index for each left row.
 
-    When the lookups have cost as much as a full scan, it switches to the hash join `kept`.
+    When the lookups have cost as much as a full scan, it switches to the hash join `kept`, whose rows
+    must have the order of the lookups.
     """
 
     def __init__(self, lookups: Computed, kept: Kept, table: str) -> None:

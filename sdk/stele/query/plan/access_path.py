@@ -73,6 +73,10 @@ class Access:
     conditions: frozenset[str] = frozenset()
     """The parts of `text`."""
 
+    @property
+    def is_in_key_order(self) -> bool:
+        return not self.arms and (self.index is None or len(self.index.fields) == self.fixed_fields == 1)
+
 
 class Score(NamedTuple):
     """How selective an access is. Compared field by field, the most important first."""

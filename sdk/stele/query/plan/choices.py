@@ -10,6 +10,7 @@ from stele.query.bind.dialect import Rewrite
 from stele.query.bind.scope import Scope
 from stele.query.execute.run import Documents, Row, Table
 from stele.query.plan.access_path import Access
+from stele.query.plan.index_reading import in_order_of
 from stele.query.plan.key_reading import KeyReading
 from stele.query.plan.ordered_reading import Ends, OrderedReading
 from stele.query.plan.rewrites.counted_choice import CountedChoice
@@ -26,6 +27,8 @@ class Choices(NamedTuple):
     by_key: KeyReading | None = None
     in_order: OrderedReading | None = None
     counted: CountedChoice | None = None
+    lookup: Access | None = None
+    """The lookups of a join that this read replaces. The documents are sorted into their order."""
 
     @property
     def rivals(self) -> tuple[Access, ...]:
@@ -41,6 +44,7 @@ class Choices(NamedTuple):
         """Add the indexed fields, by which a run sorts documents before it filters them."""
         indexes = [each.index for each in (access, *self.accesses) if each.index and self.accesses]
         indexes += [access.index] if access.index and self.in_order else []
+        indexes += [self.lookup.index] if self.lookup and self.lookup.index else []
         paths = {path_of(field)[:1] for each in indexes for field in each.fields}
         return Projection(*[each if each == WHOLE else each | paths for each in given])
 
@@ -50,6 +54,8 @@ class Choices(NamedTuple):
         def unordered() -> Documents:
             return self.counted.documents(table, row, planned()) if self.counted else planned()
 
+        if self.lookup and table.size:  # A receipt's tables have no size, so their joins make no lookups.
+            return in_order_of(self.lookup, unordered())
         return self.in_order.documents(table, row, unordered) if self.in_order else unordered()
 
 

@@ -103,6 +103,7 @@ class Wishes(NamedTuple):
     `first`: the expressions that filter or sort a single table. The fields that they use are decoded first,
     and the remaining fields only for the selected rows (stele.query.values.projection).
     `leads` change the plan of the first item, one after the other.
+    `lookup`: the rows must have the order of this access, by which a join finds them for its first rows.
     """
 
     where: tuple[Condition, ...] = ()
@@ -114,6 +115,7 @@ class Wishes(NamedTuple):
     first: object = None
     ends: Ends = Ends()
     leads: tuple[Lead, ...] = ()
+    lookup: Access | None = None
 
 
 class Found(NamedTuple):
@@ -420,6 +422,8 @@ class SourcePlanner:
         rewrites = self.dialect.rewrites if is_open and not access.arms else frozenset()
         chooser = Chooser(access, indexes, terms, _usable(found, True), inner, rewrites)
         choices = chooser.choices(by_key, wishes.ends, wishes.order)
+        if wishes.lookup and not (wishes.lookup.is_in_key_order and access.is_in_key_order):
+            choices = choices._replace(lookup=wishes.lookup)
         summed = summed_field(needs.aggregates, terms, inner)
         period = None if access.fields or scope.width > 1 else self._period(node, past, own, inner, wishes)
         if period is not None:
@@ -724,8 +728,13 @@ class SourcePlanner:
         table = table_of(node, left)
         if not sides or table is None or isinstance(node, Join):
             return lookups
+        # A sort would read past the budget of a meter, whose rows need no order.
+        lookup = None if self._meter or self.dialect.has_exact_values else rights.access
+        read = partial(self._source, node, left.for_sibling(), inner)
         with self.steps.left_out():
-            whole = self._source(node, left.for_sibling(), inner, Wishes(where, is_kept=True))
+            whole = read(Wishes(where, is_kept=True, lookup=lookup))
+            if lookup and lookup.arms:  # No sort gives the order of an OR's sides, so both go by key.
+                lookups = joins.Computed(read(Wishes(where, lookup=lookup)).rows)
         return joins.LookedUp(lookups, kept(whole.rows, sides), table)
 
     def _counted_join(
