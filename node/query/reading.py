@@ -195,10 +195,10 @@ class Tables(dict[str | Past, Documents]):
         found.count_entries = indexes.count_entries
         found.is_watched, found.unwatched = wanted.is_watched, partial(self._unwatched, source, projection)
         if not self._is_cosigned:
-            found.revisions, found.keys = reader.revisions, reader
+            found.revisions, found.in_period, found.keys = reader.revisions, reader.in_period, reader
         if not self._keeps_pages:
             reader.expect(INDEX_FIRST_PAGE_ROWS)
-            found.expect, found.in_period = reader.expect, reader.in_period
+            found.expect = reader.expect
             found.count_up_to = indexes.count_up_to if wanted.past is None else None
             # A search by bytes would miss initial values.
             found.containing = reader.containing if self._prefers_speed and not is_filled else None

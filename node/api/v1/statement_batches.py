@@ -25,8 +25,12 @@ from stele.wire.transactions import BATCH_S, BATCH_SIZE_BYTES, BATCH_STATEMENTS_
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/sessions")
 
 
+class BatchStatement(schemas.QueryBody, kw_only=True, frozen=True):
+    """A statement of a batch."""
+
+
 class StatementsBody(schemas.Strict, kw_only=True, frozen=True):
-    statements: Annotated[tuple[schemas.QueryBody, ...], Meta(min_length=1, max_length=BATCH_STATEMENTS_MAX)]
+    statements: Annotated[tuple[BatchStatement, ...], Meta(min_length=1, max_length=BATCH_STATEMENTS_MAX)]
 
 
 @ROUTES(

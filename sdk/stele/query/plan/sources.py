@@ -427,6 +427,7 @@ class SourcePlanner:
         summed = summed_field(needs.aggregates, terms, inner)
         period = None if access.fields or scope.width > 1 else self._period(node, past, own, inner, wishes)
         if period is not None:
+            self.steps.readings.append(Reading(table, access, conditions, ()))
             self.steps.add(f"SEARCH {table} AS {own[0].name} USING {period.text}")
         elif totals is not None:
             index = totals.match.index
