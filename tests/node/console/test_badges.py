@@ -198,6 +198,7 @@ async def test_contents_are_read_again_only_after_a_write(watched, table):
 async def test_the_past_stays_true_until_an_erasure(watched, table):
     table.write("other")
     await watched.open(f"{table.path}?as_of={table.write('z')['seq']}")
+    assert await states(watched) == ["proved"] * 3  # A badge that starts as changed is not checked again.
     table.write()
     table.erase("other")
     table.replace()
