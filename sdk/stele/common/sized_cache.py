@@ -21,7 +21,7 @@ PATTERN_LENGTH_MAX = 1_024
 
 
 class SizedCache(Generic[_Key, _Value]):
-    """Evicts the oldest entries beyond `size_bytes_max`. The newest entry stays, whatever its size.
+    """Evicts the oldest entries beyond `size_bytes_max`. An oversized newest entry stays.
 
     A hit does not renew an entry, so that it costs one look-up and needs no lock.
     """
