@@ -149,8 +149,8 @@ class LedgerMachine:
         if isinstance(group, UndatedGroup) and (self.required_version or not self._apply_undated):
             raise InvariantBroken(f"entry {index} has no time, but follows entries of a newer version")
         self._ahead_of_disk = True
-        transition = Transition(self.disk, group.at)
-        transition.check_time, transition.legacy = self.check_time, legacy_at(self.required_version)
+        transition = self._transition(group.at)
+        transition.check_time = self.check_time
         transition.earliest_at = self.earliest_at(group.at)
         transition.first_command = next(iter(group.commands), None)
         transition.stored.prefetch(group.commands, self.ledgers)
@@ -172,33 +172,39 @@ class LedgerMachine:
         self._ahead_of_disk = False
         return outcomes
 
+    def _transition(self, at_us: int = 0) -> Transition:
+        """A transition under the rules of the version that the log requires."""
+        transition = Transition(self.disk, at_us)
+        transition.legacy = legacy_at(self.required_version)
+        return transition
+
     def read_conflict(self, command: Transact) -> Refused | None:
         """Why a transaction's conditions do not hold now, or None. Call between entries."""
         state = self.ledgers.get(command.ledger)
         if state is None or command.ledger_id not in (b"", state.row.id):
             return Refused("ledger-unknown", f"ledger {command.ledger!r} was deleted")
-        return refusal(state, Transition(self.disk, 0), command, ())
+        return refusal(state, self._transition(), command, ())
 
     def protection_of(self, state: LedgerState, table_id: str) -> Protection:
         """The rules that protect a table, even a dropped one, from erasure.
 
         See `retention_checks.protection_of`. Call between Raft entries.
         """
-        return protection_of(state, Transition(self.disk, 0), table_id)
+        return protection_of(state, self._transition(), table_id)
 
     def line_runs(self, state: LedgerState, key_hash: bytes, first: int, end: int) -> list[rows.LineRun]:
         """A bulk load's committed line ranges that overlap `first` to `end` (exclusive).
 
         `key_hash` is the hash of the load's idempotency key. Call between Raft entries.
         """
-        return Transition(self.disk, 0).line_runs(state, key_hash, first, end)
+        return self._transition().line_runs(state, key_hash, first, end)
 
     def open_requests(self, state: LedgerState) -> list[bytes]:
         """The ids of approval requests that can still be carried out, the oldest first.
 
         Call between entries.
         """
-        transition = Transition(self.disk, 0)
+        transition = self._transition()
         waiting = sorted(state.approval_requests.items())
         return [tx for tx, request in waiting if not is_outdated(state, transition, request)]
 
@@ -212,8 +218,7 @@ class LedgerMachine:
 
         For CreateLedger and Import: whether it would create the ledger. Call between entries.
         """
-        state, transition = self.ledgers.get(command.ledger), Transition(self.disk, at_us)
-        transition.legacy = legacy_at(self.required_version)
+        state, transition = self.ledgers.get(command.ledger), self._transition(at_us)
         if malformed(command, transition.legacy):
             return False
         if isinstance(command, CreateLedger | Import):

@@ -95,6 +95,15 @@ def test_a_rollback_frees_the_limits_of_the_transaction(client):
     assert len(ids(client)) == 10_000
 
 
+def test_a_transaction_with_many_reads_goes_on_after_an_unrelated_write(client, database):
+    too_large_to_repeat = "INSERT INTO t SELECT n, repeat('x', 500) FROM generate_series(1, 5000) n"
+    assert not errors(client.query(f"BEGIN; {too_large_to_repeat}"))
+    with connected(database.port, database.name) as other:
+        assert not errors(other.query("INSERT INTO t VALUES (-1)"))
+    assert not errors(client.query("UPDATE t SET v = 'x' WHERE id = -1; COMMIT"))
+    assert rows(client.query("SELECT count(*), count(v) FROM t")) == [(b"5001", b"5001")]
+
+
 def test_a_rollback_undoes_a_definition(client):
     assert not errors(
         client.query("BEGIN; SAVEPOINT a; DROP TABLE t; ROLLBACK TO a; INSERT INTO t VALUES (1)")
