@@ -253,7 +253,7 @@ class Config:
     catch_up_rate_mib_s
         MiB a second that this node, as leader, sends at most to all nodes that are far behind.
     cache_mib
-        MiB of memory for the caches of the store, which take it as they fill. A busy node needs about 350 MiB
+        MiB of memory for the caches of the store, which take it as they fill. A busy node needs about 400 MiB
         more than this. Nodes may have different values.
     log_retained_mib
         MiB of log kept for nodes that are behind or down. A node that needs older entries gets a snapshot.
