@@ -265,8 +265,12 @@ def members(schema: Json) -> dict[str, Entry]:
 
 
 def member(name: str, schema: Json, description: str | None, *, required: bool = False) -> Entry:
-    default = f", default `{json.dumps(schema['default'])}`" if "default" in schema else ""
-    return Entry(f"`{name}`", prose(description), type_of(schema) + (", required" if required else default))
+    facts = [] if type_of(schema) == "string" else [type_of(schema)]
+    if required:
+        facts.append("required")
+    elif "default" in schema:
+        facts.append(f"default `{json.dumps(schema['default'])}`")
+    return Entry(f"`{name}`", prose(description), ", ".join(facts))
 
 
 def content(body: Json) -> str:
@@ -358,20 +362,15 @@ def cli() -> Iterator[str]:
     yield bullets(map(str, shared))
     homes = dict.fromkeys(shared, "Shared options") | dict.fromkeys(common, "Common options")
     for name, app in apps.items():
-        if name.startswith("steled"):
-            yield from command(name, app, homes, serve, "[settings](settings.md)")
-        else:
-            yield from command(name, app, homes, common, "[common options](#common-options)")
+        yield from command(name, app, homes, serve if name.startswith("steled") else common)
 
 
 def description(app: App) -> str:
     return prose(re.split(r"Parameters\s+-{4,}", inspect.cleandoc(app.help))[0])
 
 
-def command(
-    name: str, app: App, homes: dict[Entry, str], common: list[Entry], common_link: str
-) -> Iterator[str]:
-    """The section of one command. `common_link` stands for the `common` options.
+def command(name: str, app: App, homes: dict[Entry, str], common: list[Entry]) -> Iterator[str]:
+    """The section of one command. It omits the `common` options, which for `steled` are the settings.
 
     `homes` maps each option that is already described to its heading, and gains this command's long options.
     """
@@ -395,18 +394,14 @@ def command(
     for each in options([each for each in shown if not each.required or each.index is not None]):
         if each in entries and len(each.meaning.split()) >= LINKED_WORDS_MIN:
             homes.setdefault(each, name)
-    if takes_common:
-        links.append(common_link)
+    if takes_common and name.startswith("steled"):
+        links.append("[settings](settings.md)")
     if links:
         items.append(", ".join(links))
     yield bullets(items)
-    children = subcommands(name, app)
-    if name in ("stele", "steled"):
-        index = [
-            (link(title, title), description(child).partition("\n\n")[0]) for title, child in children.items()
-        ]
-        yield table(("command", "purpose"), index)
-    elif children:
+    if app.default_command and not takes_common and name.startswith("stele "):
+        yield "It takes no further options."
+    if children := subcommands(name, app):
         yield "Commands: " + ", ".join(link(title.split()[-1], title) for title in children)
 
 

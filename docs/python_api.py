@@ -63,7 +63,7 @@ LOW_LEVEL_MEMBERS = {
 }
 # Programs get instances of these classes from a method, so their constructors are not shown.
 HANDLES = ("Ledger", "Transaction")
-# A function's signature omits the type of a parameter that has this name and type.
+# A signature omits the type of a parameter that has this name and type.
 SHARED_PARAMETERS = {
     "as_of": "datetime | str | None",
     "as_of_seq": "int | None",
@@ -93,7 +93,7 @@ def python() -> Iterator[str]:
     rows = [(link(each.__name__, each.__name__), prose(each.__doc__).splitlines()[0]) for each in packages]
     yield table(("package", "purpose"), rows)
     yield "## Shared parameters"
-    yield "Where a signature shows one of these parameters without a type, it has this type:"
+    yield "A parameter without a type has the type of its default, unless it is one of these:"
     yield bullets(f"`{name}: {kind}`" for name, kind in SHARED_PARAMETERS.items())
     described: Described = {}
     for package in packages:
@@ -213,12 +213,17 @@ def signature(start: str, parameters: list[str], end: str = "") -> str:
     return f"```python\n{line}\n```"
 
 
+def parameter(name: str, annotation: ast.expr | None, default: ast.expr | None) -> str:
+    """A parameter or field. It omits a type that `SHARED_PARAMETERS` or the default gives."""
+    type_of_default = type(default.value).__name__ if isinstance(default, ast.Constant) else None
+    if annotation is None or ast.unparse(annotation) == SHARED_PARAMETERS.get(name, type_of_default):
+        return name + (f"={ast.unparse(default)}" if default else "")
+    return f"{name}: {ast.unparse(annotation)}" + (f" = {ast.unparse(default)}" if default else "")
+
+
 def parameters_of(definition: Function) -> list[str]:
     def shown(argument: ast.arg, default: ast.expr | None) -> str:
-        text = ast.unparse(argument)
-        if text == f"{argument.arg}: {SHARED_PARAMETERS.get(argument.arg)}":
-            return argument.arg + (f"={ast.unparse(default)}" if default else "")
-        return text + (f" = {ast.unparse(default)}" if default else "")
+        return parameter(argument.arg, argument.annotation, default)
 
     arguments = definition.args
     positional = [*arguments.posonlyargs, *arguments.args]
@@ -255,8 +260,8 @@ def constructor(name: str, cls: type) -> str:
             match statement:
                 case ast.FunctionDef("__init__"):
                     return signature(f"class {name}", parameters_of(statement))
-                case ast.AnnAssign(ast.Name(field)):
-                    fields.setdefault(field, ast.unparse(statement))
+                case ast.AnnAssign(ast.Name(field), annotation, default):
+                    fields.setdefault(field, parameter(field, annotation, default))
     parameters: list[str] = []
     for each in inspect.signature(cls).parameters.values():
         if each.name in fields:

@@ -107,8 +107,11 @@ def test_every_command_has_its_arguments() -> None:
     settings = sections("settings")
     for command, app in [*generate.commands("stele", build_app()), *generate.commands("steled", steled)]:
         section = page[command]
-        if "[common options]" in section:
-            section += page["Common options"]
+        if command.startswith("stele ") and app.default_command:
+            takes_common = "It takes no further options." not in section
+            names = {name for each in generate.arguments(app) for name in each.names}
+            assert not takes_common or {"--endpoints", "--token-file", "--policy"} <= names, command
+            section += page["Common options"] if takes_common else ""
         for each in generate.arguments(app):
             if "(settings.md)" in section and each.field_info.name in settings:
                 continue
