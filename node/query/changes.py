@@ -8,8 +8,8 @@ from typing import Literal
 
 import msgspec
 
-from node.query.pages import Page, WalkChanges
-from node.query.table_reader import Link, Pager
+from node.query.pages import Page, Reader, WalkChanges
+from node.query.table_reader import Pager
 from stele.query.values.documents import read
 from stele.query.values.model import Value
 from stele.query.values.order import order_key
@@ -61,9 +61,11 @@ class Change(msgspec.Struct, frozen=True, array_like=True):
 _decode = msgspec.msgpack.Decoder(Change).decode
 
 
-def read_changes(wanted: WalkChanges, link: Link, warn: Callable[[str], None]) -> Iterator[tuple[str, Value]]:
+def read_changes(
+    wanted: WalkChanges, reader: Reader, warn: Callable[[str], None]
+) -> Iterator[tuple[str, Value]]:
     """Request the pages of `changes()` from the node, and yield each document key with its row."""
-    for _, page in Pager(link).pages([wanted]):
+    for _, page in Pager(reader).pages([wanted]):
         for warning in page.warnings:
             warn(warning)
         for table, encoded in page.documents:

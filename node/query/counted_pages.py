@@ -1,65 +1,60 @@
-"""Passes on a statement's requests for documents, counts the documents, and limits scans."""
+"""Counts the documents that a statement reads, limits its scans, and looks for fields that it misses."""
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 
-from msgspec.json import encode
-from msgspec.structs import replace
+from node.query.missed import MissedFieldCheck
+from node.query.pages import Between, ByIndex, ByKey, Page, Reader, Scan, WalkChanges, Wanted
 
-from node.query.pages import Between, ByIndex, ByKey, Page, ReadPages, Scan, Wanted, WithoutDropped
-from stele.query.plan.past import Snapshot
-from stele.rules.initial_values import filled
-from stele.rules.sql import Sql
+_Counted = ByKey | ByIndex | Scan | Between | WalkChanges
 
 
 class IndexMissing(Exception):
     """The table is too large for a scan that an index would avoid."""
 
 
-class CountedPages:
-    """One statement's reads of documents. The arguments are those of `Tables`."""
+class CountedPages(Reader):
+    """One statement's reads of its tables."""
 
     def __init__(
         self,
-        ask: ReadPages,
+        reader: Reader,
+        before_read: Callable[[], None],
+        missed: MissedFieldCheck | None,
         missing_indexes: Mapping[str, str],
         scanned_max: int | None,
         warn: Callable[[str], None] | None,
     ) -> None:
-        self._ask = ask
+        """`missing_indexes` maps a table to the statement that creates its missing index.
+
+        Scanning more than `scanned_max` documents of such a table calls `warn`, or raises IndexMissing if
+        `warn` is None.
+        """
+        self._reader, self._before_read, self._missed = reader, before_read, missed
         self._missing_indexes = missing_indexes
         self._scanned_max = scanned_max
         self._warn = warn
         self._scanned: dict[str, int] = defaultdict(int)
-        self.taken_keys: dict[str, set[str]] = defaultdict(set)
         self.documents_read: dict[tuple[str, str | None], int] = defaultdict(int)
         """Documents read, by table and index."""
 
-    def read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
-        pages = self._ask(wanted)
+    def read(self, wanted: Wanted) -> Page:
+        return self.read_several([wanted])[0]
+
+    def read_several(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
+        self._before_read()
+        pages = self._reader.read_several(wanted)
         for each, page in zip(wanted, pages, strict=False):
-            self._count(each, page.count + (page.skipped if isinstance(each, Scan) else 0))
-            if page.is_key_taken and isinstance(each, ByKey):
-                self.taken_keys[each.table].add(each.key)
+            if self._missed is not None:
+                self._missed.examine(each, page)
+            if isinstance(each, _Counted):
+                self._count(each, page.count + (page.skipped if isinstance(each, Scan) else 0))
         return pages
 
-    def read_filled(self, sql: Sql | None, wanted: Sequence[Wanted]) -> Sequence[Page]:
-        return [
-            replace(page, documents=[(key, filled(sql, payload)) for key, payload in page.documents])
-            for page in self.read_pages(wanted)
-        ]
-
-    def read_current(self, scan: Scan, names: frozenset[str], wanted: Sequence[Wanted]) -> Sequence[Page]:
-        """Read pages without the old values of the dropped columns with these names."""
-        pages, marks = [*self.read_pages(wanted)], [encode(each) + b":" for each in names]
-        past = scan.past if isinstance(scan.past, Snapshot) else None
-        for place, page in enumerate(pages):
-            if keys := [key for key, payload in page.documents if any(each in payload for each in marks)]:
-                (current,) = self._ask([WithoutDropped(scan.table, keys, names, past)])
-                pages[place] = replace(page, documents=[*dict(page.documents + current.documents).items()])
-        return pages
+    def read_ahead(self, wanted: Wanted) -> None:
+        self._reader.read_ahead(wanted)
 
     def _count(self, wanted: Wanted, count: int) -> None:
         """Count documents read. Warn or raise IndexMissing if a missing index makes a scan too long."""

@@ -18,12 +18,12 @@ from node import limits
 from node.query.canonical_rows import canonical_pieces, check_repeatable
 from node.query.changes import LEFT_OUT
 from node.query.codec import Codec, CodecName, codec
-from node.query.counted_pages import IndexMissing
+from node.query.counted_pages import CountedPages, IndexMissing
 from node.query.messages import Answer, Lacks, Postgres, Read, Refusal, Rows, StatementRequest, Write
 from node.query.missed import MissedFieldCheck
-from node.query.pages import CoverageWarnings, LagWarnings, ReadAhead, SkipNumbers, TakeNumbers
+from node.query.pages import CoverageWarnings, LagWarnings, Reader, SkipNumbers, TakeNumbers
 from node.query.postgres import PostgresMetadata, check_repeatable_postgres, prepare_postgres, with_sqlstate
-from node.query.reading import Page, ReadPages, Tables, Wanted, entry_of
+from node.query.reading import Tables, entry_of
 from stele.format.errors import CanonicalError, InvalidName
 from stele.format.limits import DOCUMENT_SIZE_BYTES_MAX, TRANSACTION_ROWS_ASSURED
 from stele.format.names import check_document_key
@@ -129,7 +129,7 @@ def schemas_of(tables: Iterable[Table]) -> tuple[Table, ...]:
     )
 
 
-def former_declarations(ask: StatementRequest, sources: Sources, read_pages: ReadPages) -> Former:
+def former_declarations(ask: StatementRequest, sources: Sources, reader: Reader) -> Former:
     """Fetch the declaration for each AS OF or history source of a statement. Raises REFUSED."""
     parameters = codec_named(ask.codec).parameters(deepcopy(ask.parameters), ask.types)
     row = (Run({}, parameters, context_of(ask)),)
@@ -137,7 +137,7 @@ def former_declarations(ask: StatementRequest, sources: Sources, read_pages: Rea
     for name, source in sources.items():
         # EXPLAIN needs no parameters, and the run reports a wrong number of them.
         with suppress(IndexError):
-            found.append((name, entry_of(source(row), read_pages, by_label=ask.postgres is not None)))
+            found.append((name, entry_of(source(row), reader, by_label=ask.postgres is not None)))
     return tuple(found)
 
 
@@ -205,13 +205,12 @@ def execute(
     prepared: Prepared,
     tables: Sequence[Table],
     values: Codec,
-    read_pages: ReadPages,
+    reader: Reader,
     send: Send,
-    read_ahead: ReadAhead = lambda wanted: None,
 ) -> Answer | Refusal:
     """Run a planned statement. `tables` must include the request's tables that the statement names.
 
-    Raises REFUSED, and what `values`, `read_pages` and `send` raise.
+    Raises REFUSED, and what `values`, `reader` and `send` raise.
     """
     planned, shown, postgres, paths, lacking = prepared
     if postgres is not None and ask.describes:
@@ -222,14 +221,6 @@ def execute(
     # Replicas of 0.8.0 must sign the same warnings.
     may_miss = paths and (warns_by_pages or planned.past_tables) and not ask.is_cosigned
     missed = MissedFieldCheck(paths, context.warn) if may_miss else None
-
-    def read_on(wanted: Sequence[Wanted]) -> Sequence[Page]:
-        found.send()
-        pages = read_pages(wanted)
-        if missed is not None:
-            for request, page in zip(wanted, pages, strict=False):
-                missed.examine(request, page)
-        return pages
 
     def tag(rows: int) -> str:
         return "" if postgres is None else command_tag(postgres.description.command, rows)
@@ -260,14 +251,11 @@ def execute(
     is_limited = ask.refuses_scans or planned.changes is not None or ask.codec == "ion"
     prefers_speed = ask.prefers_speed and not ask.strict  # A join that scans can meet documents that fail.
     warn = None if is_limited else context.warn
-    readers = Tables(
+    pages = CountedPages(reader, found.send, missed, lacking, ask.scanned_max, warn)
+    readable = Tables(
         tables,
-        read_on,
+        pages,
         values,
-        lacking,
-        ask.scanned_max,
-        warn,
-        read_ahead,
         prefers_speed=prefers_speed,
         is_cosigned=ask.is_cosigned,
         warns_by_pages=warns_by_pages,
@@ -275,12 +263,12 @@ def execute(
         fills=postgres is not None,
     )
     if planned.past_tables or ask.as_of_us is not None:
-        for warning in _lag_warnings(ask, planned.sources(parameters, context), read_pages):
+        for warning in _lag_warnings(ask, planned.sources(parameters, context), reader):
             context.warn(warning)
     if ask.rows_max is None:  # The client may end a stream early, and with it a worker.
-        used = [each for each in _observed(planned.readings, readers) if each.index is not None]
+        used = [each for each in _observed(planned.readings, pages) if each.index is not None]
         send(Read([replace(each, statements=0) for each in used]))
-    context.numbers, context.skip_numbers = partial(_numbers, read_pages), partial(_skip_numbers, read_pages)
+    context.numbers, context.skip_numbers = partial(_numbers, reader), partial(_skip_numbers, reader)
     if ask.numbers is not None:
         context.counted.earlier, context.counted.last = ask.numbers.current, ask.numbers.last
     try:
@@ -289,7 +277,7 @@ def execute(
             context.defaults = partial(_defaults, context, values)
             # In PostgreSQL's dialect, other statements delete only to give a row another key.
             lists_deletes = postgres is None or postgres.description.command == "DELETE"
-            changed = _changed(planned.changed(readers, parameters, context), ask, values, lists_deletes)
+            changed = _changed(planned.changed(readable, parameters, context), ask, values, lists_deletes)
             if isinstance(changed, Refusal):
                 return changed
             if postgres is not None:
@@ -306,7 +294,7 @@ def execute(
                 warnings=tuple(context.warnings),
                 locks=context.locks,
             )
-        rows = planned.rows(readers, parameters, context)
+        rows = planned.rows(readable, parameters, context)
         if ask.is_cosigned:
             names = None if postgres is None else [each.name for each in postgres.description.columns]
             for piece in canonical_pieces(planned, found.counted(rows), names):
@@ -317,7 +305,7 @@ def execute(
             lines = found.take()
         warnings, sources = tuple(context.warnings), planned.sources(parameters, context)
         if planned.past_tables and not ask.is_cosigned:  # Replicas of 0.8.0 must sign the same warnings.
-            warnings = _with_coverage(warnings, sources, read_pages)
+            warnings = _with_coverage(warnings, sources, reader)
         return Answer(
             lines,
             documents_read=context.rows,
@@ -334,8 +322,8 @@ def execute(
     except _TooLarge as error:
         return Refusal("query-too-large", str(error))
     finally:
-        readers.clear()  # They refer to `readers`, and the cycle would keep the request until a collection.
-        send(Read(_observed(planned.readings, readers)))
+        readable.clear()  # They refer to `readable`, and the cycle would keep the request until a collection.
+        send(Read(_observed(planned.readings, pages)))
 
 
 def _wants_initials(reading: Reading, tables: Iterable[Table]) -> bool:
@@ -343,9 +331,7 @@ def _wants_initials(reading: Reading, tables: Iterable[Table]) -> bool:
     return any(each.name == reading.table and each.has_initials_in(reading.wanted) for each in tables)
 
 
-def _with_coverage(
-    warnings: Iterable[str], sources: Iterable[Past], read_pages: ReadPages
-) -> tuple[str, ...]:
+def _with_coverage(warnings: Iterable[str], sources: Iterable[Past], reader: Reader) -> tuple[str, ...]:
     """Add warnings about rows that `changes()` omitted.
 
     The general warning LEFT_OUT is dropped if another warning gives the number of omitted changes.
@@ -353,12 +339,12 @@ def _with_coverage(
     found = [*warnings]
     for past in sources:
         if isinstance(past, JournalRange):
-            found += read_pages([CoverageWarnings(past.table, past)])[0].warnings
+            found += reader.read(CoverageWarnings(past.table, past)).warnings
     is_counted = any(each.startswith(f"{LEFT_OUT}:") for each in found)
     return tuple(each for each in dict.fromkeys(found) if each != LEFT_OUT or not is_counted)
 
 
-def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: ReadPages) -> list[str]:
+def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], reader: Reader) -> list[str]:
     """Return warnings if tables mirrored from PostgreSQL may lack commits as of the queried times."""
     is_mirrored = any(each.is_beside_source for each in ask.tables)
     found: set[str] = set()
@@ -372,18 +358,18 @@ def _lag_warnings(ask: StatementRequest, sources: Iterable[Past], read_pages: Re
         is_asked = is_mirrored and (isinstance(past, JournalRange) or not ask.is_cosigned)
         if is_asked or moment.source_time_us is not None:
             wanted = LagWarnings(past.table, past, is_cosigned=ask.is_cosigned)
-            found.update(read_pages([wanted])[0].warnings)
+            found.update(reader.read(wanted).warnings)
     return sorted(found)
 
 
-def _observed(readings: Sequence[Reading], readers: Tables) -> list[Observed]:
+def _observed(readings: Sequence[Reading], pages: CountedPages) -> list[Observed]:
     found = []
     for each in readings:
         used = each.totals or each.access.index
         index = None if used is None else used.name
-        found.append(observed(each, index, readers.documents_read[each.table, index]))
+        found.append(observed(each, index, pages.documents_read[each.table, index]))
         for name in {other.index.name for other in each.others if other.index}:  # These are not unused.
-            found.append(replace(observed(each, name, readers.documents_read[each.table, name]), missing=()))
+            found.append(replace(observed(each, name, pages.documents_read[each.table, name]), missing=()))
     return found
 
 
@@ -552,12 +538,12 @@ def _changed(
     return Answer(b"".join(lines), writes)
 
 
-def _numbers(read_pages: ReadPages, table: str, column: str, count: int) -> Sequence[int]:
-    return read_pages([TakeNumbers(table, column, count)])[0].numbers
+def _numbers(reader: Reader, table: str, column: str, count: int) -> Sequence[int]:
+    return reader.read(TakeNumbers(table, column, count)).numbers
 
 
-def _skip_numbers(read_pages: ReadPages, table: str, column: str, number: int) -> None:
-    read_pages([SkipNumbers(table, column, str(number))])
+def _skip_numbers(reader: Reader, table: str, column: str, number: int) -> None:
+    reader.read(SkipNumbers(table, column, str(number)))
 
 
 def _taken(context: RunContext) -> LastNumbers | None:

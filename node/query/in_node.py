@@ -27,7 +27,7 @@ from node.query.cost_limits import (
 from node.query.execution import REFUSED, Prepared, codec_named, execute, refusal_of, schemas_of
 from node.query.messages import Answer, Lacks, Read, Refusal, Rows, StatementRequest
 from node.query.node_plans import NodePlans
-from node.query.pages import Page, SkipNumbers, TakeNumbers, Wanted
+from node.query.pages import Page, Reader, SkipNumbers, TakeNumbers, Wanted
 from node.query.reuse import Shared
 from stele.query.syntax.schema import Table
 from stele.query.values.model import Literals, Value
@@ -87,8 +87,8 @@ def with_linked(named: Sequence[Table], tables: Sequence[Table]) -> list[Table]:
     ]
 
 
-class Attempt:
-    """An attempt to run one statement in the node's process.
+class Attempt(Reader):
+    """An attempt to run one statement in the node's process, and its reader of storage.
 
     After `run`, `sent` has the messages that a worker would have sent before its result.
     """
@@ -110,7 +110,7 @@ class Attempt:
         self.sent, self._earlier = [], [*self._pages]
         values = _BoundedCodec(self._ask.codec)
         try:
-            found = execute(self._ask, self._prepared, self._tables, values, self._read, self.sent.append)
+            found = execute(self._ask, self._prepared, self._tables, values, self, self.sent.append)
             return self._restored(found)
         except (TooCostly, MemoryError, RecursionError):  # A worker has other limits.
             self._earlier = [*self._pages]
@@ -135,12 +135,12 @@ class Attempt:
                 return self._earlier.pop(place)[1]
         return None
 
-    def _read(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
-        if (page := self._again(wanted[0])) is None:
-            self._pages.append((wanted[0], page := self._stored(wanted[0])))
+    def read(self, wanted: Wanted) -> Page:
+        if (page := self._again(wanted)) is None:
+            self._pages.append((wanted, page := self._stored(wanted)))
         if not are_small([each for _, each in self._pages], self._ask.codec):
             raise TooCostly
-        return [page]
+        return page
 
     def _stored(self, wanted: Wanted) -> Page:
         if len(self._pages) >= PAGES_MAX or self._reading_s > READING_S_MAX:

@@ -9,7 +9,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 
 from node.query.codec import CodecName
-from node.query.reading import Page, Wanted
+from node.query.pages import Page, Wanted
 from stele.common.piped_child import with_size
 from stele.query.plan.observed import Observed
 from stele.query.plan.past import Past

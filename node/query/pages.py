@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from typing import Protocol
 
 import msgspec
 
@@ -301,8 +302,15 @@ class Page(msgspec.Struct, frozen=True):
         return sum([len(document) for _, document in self.documents])
 
 
-ReadPages = Callable[[Sequence[Wanted]], Sequence[Page]]
-"""Sends read requests to the node, and returns one Page for each of the first n requests (n >= 1)."""
+class Reader(Protocol):
+    """A statement's access to its data: bound to storage in the node, and to the pipe in a worker."""
 
-ReadAhead = Callable[[Wanted], None]
-"""Announces the next request, so that the node reads that page while the statement evaluates this one."""
+    def read(self, wanted: Wanted) -> Page: ...
+
+    def read_several(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
+        """Answer the first request, and further ones if that saves round trips."""
+        return [self.read(wanted[0])]
+
+    def read_ahead(self, wanted: Wanted) -> None:
+        """Announce the next request, which may then be read while the statement evaluates this page."""
+        return

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -11,24 +11,20 @@ from msgspec.structs import replace
 from node import limits
 from node.query.changes import read_changes
 from node.query.codec import Codec, JsonCodec
-from node.query.counted_pages import CountedPages
 from node.query.pages import (
     CountEntries,
     GroupTotals,
     HasTarget,
     HoldIndex,
     PastDeclaration,
-    ReadAhead,
+    Reader,
     Scan,
     SurveyIndex,
     Total,
     WalkChanges,
     WatchRanges,
 )
-from node.query.pages import Page as Page
-from node.query.pages import ReadPages as ReadPages
-from node.query.pages import Wanted as Wanted
-from node.query.table_reader import INDEX_FIRST_PAGE_ROWS, Link, TableReader, is_key
+from node.query.table_reader import INDEX_FIRST_PAGE_ROWS, TableReader, is_key
 from stele.format import index_keys
 from stele.query.errors import QueryError
 from stele.query.execute.run import Table as Documents
@@ -58,15 +54,14 @@ KEPT_DOCUMENTS_MAX = 100_000
 """A table with more documents is cached in memory only after a statement has scanned it a few times."""
 
 
-def entry_of(past: Past, read_pages: ReadPages, *, by_label: bool) -> TableEntry | None:
+def entry_of(past: Past, reader: Reader, *, by_label: bool) -> TableEntry | None:
     """Fetch a table's name, declaration and `sql` for a historical read. Reads no documents.
 
     AS OF gets the declaration in force at that moment. A history gets a declaration that allows extra fields,
     and lists today's fields that never had another type; a revision from before a field was declared may hold
     any value in it. None also if the table or the moment does not exist; the read itself reports that error.
     """
-    (page,) = read_pages([PastDeclaration(past.table, past, by_label)])
-    return page.entry
+    return reader.read(PastDeclaration(past.table, past, by_label)).entry
 
 
 class _Source(NamedTuple):
@@ -87,12 +82,8 @@ class Tables(dict[str | Past, Documents]):
     def __init__(
         self,
         found: Sequence[Table],
-        read_pages: ReadPages,
+        reader: Reader,
         values: Codec,
-        missing_indexes: Mapping[str, str] = {},
-        scanned_max: int | None = None,
-        warn: Callable[[str], None] | None = None,
-        read_ahead: ReadAhead = lambda wanted: None,
         *,
         prefers_speed: bool = False,
         is_cosigned: bool = False,
@@ -102,23 +93,18 @@ class Tables(dict[str | Past, Documents]):
     ) -> None:
         """Make the tables in `found` readable for one statement.
 
-        `missing_indexes` maps a table to the statement that creates its missing index. Scanning more than
-        `scanned_max` documents of such a table calls `warn`, or raises IndexMissing if `warn` is None.
         `prefers_speed` allows reading extra documents to save time. If `is_cosigned`, LIMIT and ranges of
         primary keys skip nothing, so that replicas of all releases sign the same warnings. With
         `warns_by_pages`, warnings depend on the documents in each page, so pages keep their fixed sizes.
         With `fills`, documents have the initial values of their columns.
         """
         super().__init__()
-        self._ask = read_pages
-        self._pages = CountedPages(read_pages, missing_indexes, scanned_max, warn)
-        self._link = Link(self._pages.read_pages, read_ahead, values)
+        self._reader, self._values = reader, values
         self._warn_of_erasure = warn_of_erasure
         self._prefers_speed = prefers_speed
         self._fills = fills
         self._former: dict[Past, Sql | None] = {}
         self._is_cosigned, self._keeps_pages = is_cosigned, is_cosigned or warns_by_pages
-        self.documents_read = self._pages.documents_read
         self._schemas = {each.name: each for each in found}
         for each in found:
             self[each.name] = self._documents(Scan(each.name), each.documents, is_counted=each.is_counted)
@@ -131,7 +117,7 @@ class Tables(dict[str | Past, Documents]):
         return self._documents(Scan(past.table, past=past), schema.documents if schema and is_indexed else 0)
 
     def _journal(self, past: JournalRange) -> JournalTable:
-        if not isinstance(self._link.values, JsonCodec):
+        if not isinstance(self._values, JsonCodec):
             raise QueryError("QLDB's protocol has no changes(): use history(), or Stele's own clients")
 
         def walked(walk: Walk, used: Paths) -> Iterator[tuple[str, Value]]:
@@ -139,7 +125,7 @@ class Tables(dict[str | Past, Documents]):
                 walk = replace(walk, keys=frozenset(filter(is_key, walk.keys)))
             columns = frozenset([each for each in CHANGE.fields if below(used, each)])
             wanted = WalkChanges(past.table, past, walk, columns)
-            return read_changes(wanted, self._link, self._warn_of_erasure)
+            return read_changes(wanted, self._reader, self._warn_of_erasure)
 
         found = JournalTable(lambda: walked(Walk(), WHOLE), lambda key: ())
         found.walked = walked
@@ -153,13 +139,13 @@ class Tables(dict[str | Past, Documents]):
         if not isinstance(past, Snapshot) or past.committed:
             return None
         if past not in self._former:
-            entry = self._ask([PastDeclaration(past.table, past)])[0].entry
+            entry = self._reader.read(PastDeclaration(past.table, past)).entry
             self._former[past] = None if entry is None else entry.sql
         return self._former[past]
 
     def _documents(self, wanted: Scan, size: int = 0, *, is_counted: bool = False) -> Documents:
         schema = self._schemas.get(wanted.table) or Table.new(wanted.table)
-        sql, indexes = self._sql_of(schema, wanted.past), _Indexes(schema, self._ask, wanted.past)
+        sql, indexes = self._sql_of(schema, wanted.past), _Indexes(schema, self._reader, wanted.past)
         return self._table(_Source(wanted, schema, sql, indexes, size, is_counted, {}), None)
 
     def _projected(self, source: _Source, projection: Projection) -> Documents:
@@ -174,14 +160,12 @@ class Tables(dict[str | Past, Documents]):
 
     def _table(self, source: _Source, projection: Projection | None) -> Documents:
         wanted, schema, sql, indexes, size, is_counted, _ = source
-        link, is_filled = self._link, self._fills and initial_values(sql)
-        if is_filled:
-            link = link._replace(read_pages=partial(self._pages.read_filled, sql))
+        reader = TableReader(wanted, self._reader, self._values, schema.declaration, indexes, projection)
+        if self._fills and initial_values(sql):
+            reader.filled_by = sql
         elif sql is not None and sql.dropped and not self._fills:
             used = projection.used if projection else WHOLE
-            if names := frozenset([each for each in sql.dropped if below(used, each)]):
-                link = link._replace(read_pages=partial(self._pages.read_current, wanted, names))
-        reader = TableReader(wanted, link, schema.declaration, indexes, projection)
+            reader.dropped = frozenset([each for each in sql.dropped if below(used, each)])
         found = IndexedTable(
             reader.all,
             reader.one,
@@ -201,15 +185,15 @@ class Tables(dict[str | Past, Documents]):
             found.expect = reader.expect
             found.count_up_to = indexes.count_up_to if wanted.past is None else None
             # A search by bytes would miss initial values.
-            found.containing = reader.containing if self._prefers_speed and not is_filled else None
+            found.containing = reader.containing if self._prefers_speed and reader.filled_by is None else None
         if self._prefers_speed:
             found.in_any_order, reader.has_read_set = reader.in_any_order, False
         if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.
             found.lookups_max = max(size // REQUEST_DOCUMENTS, QUICK_REQUESTS)
-        found.has_key = lambda key: self._ask([HasTarget(wanted.table, key)])[0].has_key
+        found.has_key = lambda key: self._reader.read(HasTarget(wanted.table, key)).has_key
         found.has_field = reader.has_field
-        found.taken_keys = self._pages.taken_keys[wanted.table]
-        if isinstance(link.values, JsonCodec):
+        found.taken_keys = reader.taken_keys
+        if isinstance(self._values, JsonCodec):
             found.projected = partial(self._projected, source)
         return found
 
@@ -217,11 +201,11 @@ class Tables(dict[str | Past, Documents]):
 class _Indexes:
     """One statement's access to a table's index metadata and totals, requested from the node."""
 
-    def __init__(self, table: Table, ask: ReadPages, past: Past | None) -> None:
+    def __init__(self, table: Table, reader: Reader, past: Past | None) -> None:
         self._table = table
         self._past = past
         self._held: dict[str, bool] = {}
-        self._ask = ask
+        self._reader = reader
         self._indexes = {each.name: each for each in table.indexes}
         self._contents = {each.name: each.contents for each in table.indexes}
         self._can_survey: dict[str, bool] = {}
@@ -250,7 +234,7 @@ class _Indexes:
         while (found := self._contents[index]) is None:
             if index in self._can_survey and not (is_needed and self._can_survey[index]):
                 return ANYTHING
-            (page,) = self._ask([SurveyIndex(self._table.name, index, limits.QUERY_PAGE_ROWS)])
+            page = self._reader.read(SurveyIndex(self._table.name, index, limits.QUERY_PAGE_ROWS))
             self._contents[index], self._can_survey[index] = page.contents, page.after is not None
         return found[place]
 
@@ -258,7 +242,7 @@ class _Indexes:
         if not isinstance(self._past, Snapshot):
             return False
         if index not in self._held:
-            (page,) = self._ask([HoldIndex(self._table.name, index, self._past)])
+            page = self._reader.read(HoldIndex(self._table.name, index, self._past))
             # The earlier documents may have added to the contents.
             self._held[index], self._contents[index] = page.is_held, page.contents
         return self._held[index]
@@ -266,18 +250,18 @@ class _Indexes:
     def total(self, index: str, wanted: Sequence[index_keys.Range]) -> tuple[int, int] | None:
         if not wanted:
             return 0, 0
-        (page,) = self._ask([Total(self._table.name, index, tuple(wanted))])
+        page = self._reader.read(Total(self._table.name, index, tuple(wanted)))
         return None if page.total is None else (page.total[0], int(page.total[1]))
 
     def count_entries(self, index: str, wanted: Sequence[index_keys.Range]) -> int | None:
         if any(len(bound) > INDEX_VALUES_SIZE_BYTES_MAX for each in wanted for bound in each):
             return None  # This bounds the request's size.
-        (page,) = self._ask([CountEntries(self._table.name, index, tuple(wanted))])
+        page = self._reader.read(CountEntries(self._table.name, index, tuple(wanted)))
         return None if page.total is None else page.total[0]
 
     def count_up_to(self, index: str, wanted: Sequence[Range], most: int) -> int | None:
         entries = entries_in(wanted, self.declared(index), INDEX_VALUES_SIZE_BYTES_MAX)
-        (page,) = self._ask([CountEntries(self._table.name, index, tuple(entries), most)])
+        page = self._reader.read(CountEntries(self._table.name, index, tuple(entries), most))
         return None if page.total is None else min(page.total[0], most)
 
     def subtotals(
@@ -286,7 +270,7 @@ class _Indexes:
         found: list[tuple[bytes, int, int]] = []
         wanted = GroupTotals(self._table.name, index, tuple(ranges), fields)
         while ranges:
-            (page,) = self._ask([wanted])
+            page = self._reader.read(wanted)
             if page.subtotals is None:
                 return None
             found += [(group, count, int(units)) for group, count, units in page.subtotals]
@@ -300,4 +284,4 @@ class _Indexes:
 
     def watch(self, index: str, wanted: Sequence[Range]) -> None:
         if entries := entries_in(wanted, self.declared(index), INDEX_VALUES_SIZE_BYTES_MAX):
-            self._ask([WatchRanges(self._table.name, index, tuple(entries))])
+            self._reader.read(WatchRanges(self._table.name, index, tuple(entries)))

@@ -7,6 +7,7 @@ from collections.abc import Callable, Container, Iterable, Iterator, Sequence
 from itertools import chain, repeat
 from typing import NamedTuple, Protocol, TypeVar
 
+from msgspec.json import encode
 from msgspec.structs import replace
 
 from node import limits
@@ -18,14 +19,14 @@ from node.query.pages import (
     ByVersions,
     DocumentRead,
     Page,
-    ReadAhead,
-    ReadPages,
+    Reader,
     Scan,
     SurveyKeys,
     TimesAscend,
     WalkChanges,
     WatchKeys,
     WeighRanges,
+    WithoutDropped,
     history_after,
 )
 from node.query.revisions import members_in, read_revisions
@@ -47,6 +48,8 @@ from stele.query.values.projection import COMPLETION, Projection
 from stele.query.values.ranges import Bound, Range
 from stele.rules.declaration import Declaration
 from stele.rules.index_layout import Layout, keys_in
+from stele.rules.initial_values import filled
+from stele.rules.sql import Sql
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
 
 QUERY_FIRST_PAGE_ROWS = 16
@@ -73,14 +76,6 @@ _Pair = tuple[str, Value]
 _Paged = TypeVar("_Paged", bound=DocumentRead | Between | WalkChanges)
 
 
-class Link(NamedTuple):
-    """A statement's callbacks for fetching pages from the node, and the codec that decodes them."""
-
-    read_pages: ReadPages
-    read_ahead: ReadAhead
-    values: Codec
-
-
 class IndexKeys(Protocol):
     def declared(self, index: str) -> Sequence[Declared]: ...
 
@@ -92,8 +87,8 @@ class IndexKeys(Protocol):
 class Pager:
     """Fetches all pages of a request, with a growing page size."""
 
-    def __init__(self, link: Link) -> None:
-        self._read_pages, self._read_ahead = link.read_pages, link.read_ahead
+    def __init__(self, reader: Reader) -> None:
+        self._reader = reader
         self._expected_rows = 0
 
     def expect(self, rows: int) -> None:
@@ -110,9 +105,9 @@ class Pager:
         begin, at_once = 0, 1
         while begin < len(wanted):
             parts = [replace(each, rows=rows) for each in wanted[begin : begin + at_once]]
-            pages = self._read_pages(parts)
+            pages = self._reader.read_several(parts)
             for part, page in zip(parts, pages, strict=False):
-                yield part, page
+                yield part, self._as_seen(page)
                 if page.after is not None or page.place is not None:
                     yield from self._later_pages(part, page)
             begin += len(pages)
@@ -125,12 +120,16 @@ class Pager:
             first = replace(first, rows=min(first.rows, 4))
         following = self._following(first, page, rows_requested)
         while (wanted := following) is not None:
-            (page,) = self._read_pages([wanted])
+            page = self._reader.read(wanted)
             rows_requested += wanted.rows
             following = self._following(wanted, page, rows_requested)
             if following is not None and rows_requested > LONG_READ_DOCUMENTS:
-                self._read_ahead(following)
-            yield wanted, page
+                self._reader.read_ahead(following)
+            yield wanted, self._as_seen(page)
+
+    def _as_seen(self, page: Page) -> Page:
+        """The page as the statement must see it."""
+        return page
 
     def _following(self, wanted: _Paged, page: Page, rows_requested: int) -> _Paged | None:
         """The request for the next page, if there is one."""
@@ -148,18 +147,19 @@ class TableReader(Pager):
     def __init__(
         self,
         wanted: Scan,
-        link: Link,
+        reader: Reader,
+        values: Codec,
         declaration: Declaration | None,
         indexes: IndexKeys,
         projection: Projection | None = None,
     ) -> None:
-        super().__init__(link)
+        super().__init__(reader)
         past = wanted.past
         self._of_revisions = isinstance(past, History) or (isinstance(past, Snapshot) and past.committed)
         if projection is not None and self._of_revisions:
             wanted = replace(wanted, members=members_in(projection.used))
         self._wanted = wanted
-        self._values = link.values
+        self._values = values
         self._declaration = declaration
         self._indexes = indexes
         self._projection = projection
@@ -167,6 +167,12 @@ class TableReader(Pager):
         if projection is not None and isinstance(past, History):
             self._first_members = members_in(projection.first)
         self.has_read_set = True
+        self.filled_by: Sql | None = None
+        """If set, documents get the initial values of its columns."""
+        self.dropped: frozenset[str] = frozenset()
+        """The dropped columns whose old values documents must not show."""
+        self.taken_keys: set[str] = set()
+        """The keys looked up so far that belong to erased documents."""
         self._revisions = self._completed = 0
         """How many revisions the last history page had, and for how many the query read on-demand fields."""
 
@@ -182,7 +188,7 @@ class TableReader(Pager):
     def shapes(self, *, is_needed: bool) -> KeyShapes | None:
         past = self._wanted.past if isinstance(self._wanted.past, Snapshot) else None
         while True:  # Each request advances the node's scan of the keys.
-            (page,) = self._read_pages([SurveyKeys(self._wanted.table, past)])
+            page = self._reader.read(SurveyKeys(self._wanted.table, past))
             if page.after is None or not is_needed:
                 return page.shapes
 
@@ -203,7 +209,7 @@ class TableReader(Pager):
             watched = tuple(
                 [KeyRange(each.low, (each.high or "")[:DOCUMENT_KEY_SIZE_BYTES_MAX]) for each in found]
             )
-            self._read_pages([WatchKeys(self._wanted.table, watched)])
+            self._reader.read(WatchKeys(self._wanted.table, watched))
 
     def has_field(self, name: Name, is_in: Callable[[Value], bool]) -> bool:
         return any(is_in(each) for _, each in self._documents([replace(self._wanted, field=name.text)]))
@@ -216,7 +222,7 @@ class TableReader(Pager):
         whole = self._wanted
         if not self._with_key(walk.key):
             return None
-        if walk.by_time and not self._read_pages([TimesAscend(whole.table)])[0].times_ascend:
+        if walk.by_time and not self._reader.read(TimesAscend(whole.table)).times_ascend:
             return None
         wanted = ByVersions(whole.table, walk.key, past=whole.past, members=whole.members)
         wanted = replace(wanted, oldest=walk.oldest, newest=walk.newest, descending=walk.descending)
@@ -265,7 +271,7 @@ class TableReader(Pager):
         rest = spans[spans.index((last.low, last.high)) + (page.place is None) :]
         past = last.past if isinstance(last.past, Snapshot) else None
         question = WeighRanges(last.table, last.index, tuple(rest), page.place or b"", past)
-        return bool(rest) and self._read_pages([question])[0].prefers_scan
+        return bool(rest) and self._reader.read(question).prefers_scan
 
     def _of_index(self, index: str, wanted: Sequence[Range], descending: bool) -> list[ByIndex]:
         entries = entries_in(wanted, self._indexes.declared(index), INDEX_VALUES_SIZE_BYTES_MAX)
@@ -309,12 +315,25 @@ class TableReader(Pager):
     def _documents(self, wanted: Sequence[DocumentRead]) -> Iterator[_Pair]:
         return chain.from_iterable(self._decoded(*each) for each in self.pages(wanted))
 
+    def _as_seen(self, page: Page) -> Page:
+        if (sql := self.filled_by) is not None:
+            return replace(page, documents=[(key, filled(sql, payload)) for key, payload in page.documents])
+        if self.dropped:
+            marks, whole = [encode(each) + b":" for each in self.dropped], self._wanted
+            if keys := [key for key, payload in page.documents if any(each in payload for each in marks)]:
+                past = whole.past if isinstance(whole.past, Snapshot) else None
+                current = self._reader.read(WithoutDropped(whole.table, keys, self.dropped, past))
+                return replace(page, documents=[*dict(page.documents + current.documents).items()])
+        return page
+
     def _following(self, wanted: _Paged, page: Page, rows_requested: int) -> _Paged | None:
         completes_many = self._completed * COMPLETION_REVISIONS > self._revisions
         members = self._wanted.members if completes_many else self._first_members
         return super()._following(replace(wanted, members=members), page, rows_requested)
 
     def _decoded(self, wanted: DocumentRead | Between, page: Page) -> Iterable[_Pair]:
+        if page.is_key_taken and isinstance(wanted, ByKey):
+            self.taken_keys.add(wanted.key)
         declaration = page.declarations[0] if page.declarations else self._declaration
         if self._projection is None:
             return self._whole(page, declaration)
@@ -351,7 +370,7 @@ class TableReader(Pager):
         """Fetch a revision again to fill in, in place, the fields that the first read omitted."""
         self._count(revision)
         metadata = revision["metadata"]
-        (page,) = self._read_pages([self._by_key(metadata["id"], metadata["version"])])
+        page = self._reader.read(self._by_key(metadata["id"], metadata["version"]))
         ((_, whole),) = self._whole(page, page.declarations[0] if page.declarations else self._declaration)
         revision.clear()
         revision.update(whole)

@@ -37,7 +37,7 @@ from node.query.execution import (
     sources_of,
 )
 from node.query.messages import Answer, Given, Refusal, StatementRequest, Wants, framed
-from node.query.reading import Page, Wanted
+from node.query.pages import Page, Reader, Wanted
 from node.query.reuse import PlanKey, Shared, shared
 from stele.common.piped_child import receive, send
 from stele.common.sized_cache import SMALL_CACHE_SIZE_BYTES, SizedCache, size_of
@@ -70,7 +70,7 @@ def _read(source: BinaryIO) -> Any:
     return _decode_request(receive(source))
 
 
-class _Node:
+class _Node(Reader):
     """The pipes to the node. Its methods raise EOFError and BrokenPipeError when they are closed."""
 
     def __init__(self, requests: BinaryIO, answers: BinaryIO) -> None:
@@ -92,7 +92,10 @@ class _Node:
         self.send(Wants([wanted]))
         self._awaited = wanted
 
-    def read_pages(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
+    def read(self, wanted: Wanted) -> Page:
+        return self.read_several([wanted])[0]
+
+    def read_several(self, wanted: Sequence[Wanted]) -> Sequence[Page]:
         self._receive_awaited()
         if self._received and wanted[0] in self._received:
             return self._received.pop(wanted[0])
@@ -184,7 +187,7 @@ class _Plans:
             if (sources := self._sources.get(key := Shared(ask).plan_key(schemas))) is None:
                 sources = sources_of(ask.statement, schemas, ask.codec, ask.postgres)
                 self._sources.put(key, sources, PLAN_SIZE_BYTES_MIN + size_of(ask.statement))
-            former = former_declarations(ask, sources, node.read_pages)
+            former = former_declarations(ask, sources, node)
         return Shared(ask), self._planned(Shared(ask).plan_key(schemas, former))
 
     def _interned(self, schemas: tuple[Table, ...]) -> tuple[Table, ...]:
@@ -219,7 +222,7 @@ def _run(ask: StatementRequest, node: _Node) -> Answer | Refusal:
     ask = general.ask
     try:
         values = codec_named(ask.codec)
-        found = execute(ask, prepared, ask.tables, values, node.read_pages, node.send, node.read_ahead)
+        found = execute(ask, prepared, ask.tables, values, node, node.send)
     except REFUSED as error:
         found = refusal_of(error, ask)
     found = general.restored(found)

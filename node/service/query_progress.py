@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 
-from node.query.reading import Page, Wanted
+from node.query.pages import Page, Wanted
 from node.service.query_workers import ReadPage
 
 PROGRESS_INTERVAL_S = 1.0

@@ -27,7 +27,7 @@ from node.query.messages import (
     decode_answer,
     framed,
 )
-from node.query.reading import Page, Wanted
+from node.query.pages import Page, Wanted
 from node.query.statistics import QueryStatistics
 from node.service.query_limits import QueryLimits
 from stele.common.piped_child import end_async, receive_async, start_async

@@ -10,8 +10,7 @@ import msgspec
 
 from node.query import reading
 from node.query.codec import CodecName, codec
-from node.query.pages import ByKey, DocumentRead, Scan, SurveyIndex
-from node.query.reading import Page, Wanted
+from node.query.pages import ByKey, DocumentRead, Page, Scan, SurveyIndex, Wanted
 from stele.query.plan.past import History, Past
 from stele.query.syntax.schema import Index
 from stele.query.syntax.schema import Table as Schema
@@ -19,6 +18,7 @@ from stele.rules.index_layout import Document, key_of, layout_of
 from stele.rules.table import TableEntry
 from storage.index.definition import surveyed
 from storage.index.survey import Survey
+from tests.query.readers import ReaderOf
 
 PAGE_DOCUMENTS = 3
 
@@ -60,7 +60,7 @@ class Indexed:
 
     @property
     def tables(self) -> reading.Tables:
-        return reading.Tables(self.schemas, lambda wanted: [*map(self._page, wanted)], self._values)
+        return reading.Tables(self.schemas, ReaderOf(self._page), self._values)
 
     def revisions(self, past: Past) -> list[tuple[str, Any]]:
         """What a query sees of the past, as values."""

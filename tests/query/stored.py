@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from node.query import execution
 from node.query.messages import Rows, StatementRequest, Wants
-from node.query.pages import CountEntries
+from node.query.pages import CountEntries, Page, Reader
 from node.service.statement_reads import StatementReads
 from stele.query.syntax.declarations import parse_declaration
 from storage.commands import Erase
@@ -36,13 +36,15 @@ def run(driver, text, *parameters, seq=None, transaction=None, path="best", send
     views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=driver.store, past=past)
     reads, sent, pages = StatementReads(sender, views, view, transaction), [], []
 
-    def read(wanted):
-        wanted = msgpack.decode(msgpack.encode(Wants([*wanted])), type=Wants).pages
-        if path == "documents" and isinstance(wanted[0], CountEntries):
-            return [execution.Page([])]
-        pages.append(_done(reads.page(wanted[0])))
-        return pages[-1:]
+    class Stored(Reader):
+        def read(self, wanted):
+            (wanted,) = msgpack.decode(msgpack.encode(Wants([wanted])), type=Wants).pages
+            if path == "documents" and isinstance(wanted, CountEntries):
+                return Page([])
+            pages.append(_done(reads.page(wanted)))
+            return pages[-1]
 
+    read = Stored()
     with reads.tables() as tables:
         tables = [replace(each, indexes=()) for each in tables] if path == "scan" else tables
         ask = StatementRequest(text, [*parameters], tables, now=1, **options)

@@ -23,6 +23,7 @@ from stele.query.values.order import sort_key
 from stele.query.values.timestamps import Timestamp
 from stele.rules.declaration import Declaration, Field
 from tests.query.indexed import Indexed
+from tests.query.readers import ReaderOf
 from tests.query.test_transactions import _CALL, _VIEWS, Node, Steps, _done
 from tests.storage.index.replica import TABLE, Replica
 
@@ -162,7 +163,7 @@ def test_a_page_of_times_reads_few_documents(rest, precision, declaration):
 def run(replica, text):
     reads = StatementReads(_CALL, _VIEWS, replica.view())
     with reads.tables() as schema:
-        tables = Tables(schema, lambda wanted: [_done(reads.page(each)) for each in wanted], codec("json"))
+        tables = Tables(schema, ReaderOf(lambda wanted: _done(reads.page(wanted))), codec("json"))
         return list(plan(text, [TABLE], indexes={each.name: each.indexes for each in schema}).rows(tables))
 
 

@@ -29,6 +29,7 @@ from stele.query.values.model import Exact
 from storage.commands import BuildIndex, Erase
 from storage.database.cache_sizes import CacheSizes
 from tests.query import random_queries
+from tests.query.readers import ReaderOf
 from tests.query.test_transactions import _CALL, _done, _slice
 from tests.storage.driver import LEDGER, Driver, committed
 
@@ -42,11 +43,12 @@ def ask(driver, text, *, postgres=False, strict=False, requests=None):
     reads, sent = StatementReads(_CALL, views, driver.store.view(LEDGER)), []
     dialect = Postgres() if postgres else None
 
+    @ReaderOf
     def read(wanted):
-        pages = [_done(reads.page(each)) for each in wanted]
+        page = _done(reads.page(wanted))
         if requests is not None:
-            requests.extend(zip(wanted, pages, strict=True))
-        return pages
+            requests.append((wanted, page))
+        return page
 
     with reads.tables() as tables:
         asked = StatementRequest(text, [], tables, postgres=dialect, strict=strict, now=1, prefers_speed=True)

@@ -8,6 +8,7 @@ from node.service.statement_reads import StatementReads
 from stele.query.plan.past import USER_TABLES, History, Moment, Snapshot
 from stele.query.syntax.declarations import parse_declaration
 from storage.errors import BlockUnknown
+from tests.query.readers import ReaderOf
 from tests.query.test_transactions import _CALL, _done
 from tests.storage.index.replica import LEDGER, TABLE, Replica
 
@@ -20,7 +21,7 @@ def declared(replica, past, *, seq=None, sender=_CALL):
 
     views = SimpleNamespace(store=SimpleNamespace(view=view))
     reads = StatementReads(sender, views, replica.view() if seq is None else replica.view(seq))
-    entry = entry_of(past, lambda wanted: [_done(reads.page(each)) for each in wanted], by_label=False)
+    entry = entry_of(past, ReaderOf(lambda wanted: _done(reads.page(wanted))), by_label=False)
     return entry and entry.declaration
 
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from node.ledger.transaction import Transaction
 from node.query.codec import codec
+from node.query.counted_pages import CountedPages
 from node.query.reading import Tables
 from node.service import statement_reads
 from node.service.statement_reads import StatementReads
@@ -26,6 +27,7 @@ from storage.errors import TableDropped
 from storage.index import removed_entries
 from storage.journal.blocks import Journal
 from storage.outcomes import Committed
+from tests.query.readers import ReaderOf
 from tests.query.test_index_values import LONG, time
 from tests.query.test_transactions import _CALL, _done, _slice
 from tests.storage.index.replica import LEDGER, TABLE, Replica
@@ -53,12 +55,14 @@ def run(replica, text, *, uses_indexes=True, transaction=None, meanwhile=lambda:
     views = SimpleNamespace(reads=SimpleNamespace(slice=_slice), store=store)
     reads = StatementReads(_CALL, views, transaction.view if transaction else replica.view(), transaction)
 
+    @ReaderOf
     def read(wanted):
         meanwhile()
-        return [_done(reads.page(each)) for each in wanted]
+        return _done(reads.page(wanted))
 
     with reads.tables() as schema:
-        tables = Tables(schema, read, codec("json"))
+        pages = CountedPages(read, lambda: None, None, {}, None, None)
+        tables = Tables(schema, pages, codec("json"))
         planned = plan(
             text,
             [TABLE],
@@ -69,7 +73,7 @@ def run(replica, text, *, uses_indexes=True, transaction=None, meanwhile=lambda:
             rows = list(planned.rows(tables))
         except (TableDropped, EvaluationFailed) as error:
             rows = None if isinstance(error, TableDropped) else "refused"
-    return rows, Counter({index: count for (_, index), count in tables.documents_read.items() if count})
+    return rows, Counter({index: count for (_, index), count in pages.documents_read.items() if count})
 
 
 def stamps(replica):

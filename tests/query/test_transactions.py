@@ -19,7 +19,8 @@ from msgspec.structs import replace
 from node import limits
 from node.ledger.transaction import Transaction
 from node.query.codec import codec
-from node.query.reading import Page, Tables, Wanted
+from node.query.pages import Page
+from node.query.reading import Tables
 from node.service.statement_reads import StatementReads
 from node.stamps import Stamps
 from stele.format.canonical import canonicalize
@@ -35,6 +36,7 @@ from storage.commands import BuildIndex, CreateTable
 from storage.outcomes import Committed
 from storage.view import View
 from tests.query import naive, random_queries
+from tests.query.readers import ReaderOf
 from tests.storage.index.replica import LEDGER, Replica
 
 pytestmark = pytest.mark.system
@@ -94,10 +96,7 @@ class Steps:
             text, [each.name for each in schema], indexes={each.name: each.indexes for each in schema}
         )
 
-        def read(wanted: Sequence[Wanted]) -> list[Page]:
-            return [_done(reads.page(each)) for each in wanted]
-
-        tables = Tables(schema, read, _CODEC)
+        tables = Tables(schema, ReaderOf(lambda wanted: _done(reads.page(wanted))), _CODEC)
         if found.changes is None:
             rows = [json.loads(json_of(each)) for each in found.rows(tables, parameters)]
             self.answers.append((text, parameters, sorted(rows, key=order_key)))

@@ -21,7 +21,7 @@ from node.api.edge.route import FORWARDED, Route
 from node.api.v1 import backups
 from node.api.v1.routes import ROUTES
 from node.ledger.reads import Reads
-from node.query.reading import Page, Wanted
+from node.query.pages import Page, Wanted
 from node.service.statement_reads import StatementReads
 from stele.format.api_token import key_id_of, new_token, token_hash
 from stele.format.times import format_time

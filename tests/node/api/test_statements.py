@@ -12,8 +12,7 @@ from typing import Any
 import pytest
 
 from node import limits
-from node.query.pages import ByIndex, SurveyIndex
-from node.query.reading import Page, Wanted
+from node.query.pages import ByIndex, Page, SurveyIndex, Wanted
 from node.service.statement_reads import StatementReads
 from node.service.statements import Statements
 from storage.commands import Operation, Transact

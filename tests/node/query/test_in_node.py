@@ -20,8 +20,7 @@ from node.query.codec import JsonCodec
 from node.query.cost_limits import cheap_names
 from node.query.execution import execute, prepare
 from node.query.messages import Answer, Postgres, Refusal, Rows, StatementRequest
-from node.query.pages import ByKey, SurveyIndex, TakeNumbers, WatchRanges
-from node.query.reading import Page
+from node.query.pages import ByKey, Page, SurveyIndex, TakeNumbers, WatchRanges
 from node.service.query_workers import QueryWorkers
 from node.service.statement_runs import run_whole
 from stele.qldb.ion import read_text, write_binary
@@ -249,9 +248,9 @@ async def test_no_number_is_taken_twice_if_a_run_begins_again_with_other_random_
     keys, numbers, read = count(), count(1), []
 
     def evaluate(*arguments):
-        read_pages = arguments[4]
-        read_pages([ByKey("s", f"random{next(keys)}")])
-        read.append(read_pages([TakeNumbers("s", "n", 1)])[0].numbers)
+        reader = arguments[4]
+        reader.read(ByKey("s", f"random{next(keys)}"))
+        read.append(reader.read(TakeNumbers("s", "n", 1)).numbers)
         return Answer(b"")
 
     with patch.object(in_node, "execute", evaluate):
