@@ -37,7 +37,7 @@ MARKER = f"<!-- The rest of this page is generated. Edit the code, and run `{COM
 SETTINGS = {each.name for each in dataclasses.fields(Config)}
 SHARED_USES_MIN = 3
 # A command links to an earlier command's description of an argument only if that is this long.
-LINKED_WORDS_MIN = 12
+LINKED_WORDS_MIN = 8
 # A route names a group only if it can return every error of the group.
 ERROR_GROUPS = {
     "general": (
@@ -156,7 +156,6 @@ def routes() -> Iterator[str]:
     yield ",\n".join(link(each, each) for each in sections)
     for tag, operations in tags.items():
         yield f"## {tag}"
-        yield bullets(link(f"`{request}`", each["summary"]) for request, each in operations.items())
         for request, operation in operations.items():
             yield from route(request, operation, shared)
     yield "## Inner routes"
@@ -268,7 +267,7 @@ def member(name: str, schema: Json, description: str | None, *, required: bool =
     facts = [] if type_of(schema) == "string" else [type_of(schema)]
     if required:
         facts.append("required")
-    elif "default" in schema:
+    elif schema.get("default") not in (None, "", [], {}):
         facts.append(f"default `{json.dumps(schema['default'])}`")
     return Entry(f"`{name}`", prose(description), ", ".join(facts))
 
