@@ -9,12 +9,14 @@ STELE_TEST_POSTGRES_BIN names the folder of the server's programs. The superuser
 password; every other role does, unless the server is told to `trust` it.
 """
 
+import atexit
 import itertools
 import socket
 import subprocess
 import tempfile
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -132,20 +134,33 @@ def _started(folder, stack, settings, database="postgres"):
     return Server(folder, port, stack, database)
 
 
+@cache
+def _initialized():
+    """A data folder on which no server has run. It ends with this process."""
+    root = tempfile.TemporaryDirectory(prefix="postgres-")
+    atexit.register(root.cleanup)
+    return Folder.created(Path(root.name)).path
+
+
+def _copied(root):
+    """Five times cheaper than initdb, but all copies have the same system identifier."""
+    return Folder.copied(root, _initialized())
+
+
 @contextmanager
-def running(*settings):
+def running(*settings, make_folder=Folder.created):
     """A new server with settings such as "wal_level=replica". Skips the test without PostgreSQL."""
     if programs() is None:
         lacking("needs PostgreSQL")
     with ExitStack() as stack:
-        folder = Folder.created(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="postgres-"))))
+        folder = make_folder(Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="postgres-"))))
         (folder.path / "pg_hba.conf").write_text(_ACCESS)
         yield _started(folder, stack, (*_SETTINGS, *settings))
 
 
 @pytest.fixture(scope="module")
 def postgres_server():
-    with running() as server:
+    with running(make_folder=_copied) as server:
         yield server
 
 

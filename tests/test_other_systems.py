@@ -173,11 +173,13 @@ def test_three_nodes_of_macos_serve_the_sample_and_the_catalogue(tmp_path):
         assert ("sales",) in connection.execute("SELECT relname FROM pg_class").fetchall()
 
 
+@pytest.mark.extended
 @with_nodes
 def test_the_fixtures_run_on_macos(tmp_path):
     assert "2 passed" in Laptop("macos", tmp_path).run_pytest(code=0)
 
 
+@pytest.mark.extended
 @on_linux
 def test_snapshots_work_on_macos(tmp_path):
     test = f"{TESTS}/storage/snapshot/test_snapshot.py::test_a_snapshot_is_the_store_as_it_was"
@@ -194,6 +196,7 @@ def test_receipts_are_judged_on_windows(windows, name, code):
     windows.python("-m", "stele.verify", vectors / f"{name}.json", "--policy", policy, code=code)
 
 
+@pytest.mark.extended
 @as_windows
 def test_only_the_tests_that_need_a_node_fail_on_windows(windows):
     printed = windows.run_pytest(code=1)

@@ -70,6 +70,7 @@ def test_another_project_gets_empty_ledgers_and_nothing_is_left(tmp_path):
         socket.create_connection(("127.0.0.1", port))
 
 
+@pytest.mark.extended
 @pytest.mark.real_starts
 def test_a_node_that_does_not_start_shows_its_log(tmp_path: Path):
     failure = pytest.raises(pytest.fail.Exception, match=r"(?s)exited with code \d.*oidc_issuer")

@@ -16,7 +16,7 @@ from stele.client import BlockingClient, Forbidden, Gone, TrustPolicy
 from stele.format.attachment import CHUNK_SIZE_BYTES
 from tests.node.provider import Provider
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.extended
 
 SCHEMA = Path(__file__).with_name("schema")
 ROLES = {"doctors": ("reader", "writer"), "reception": ("reader",), "privacy": ("reader", "eraser")}

@@ -107,6 +107,7 @@ def test_erasures_and_restarts_make_no_gap(site):
     assert (erasure().archived, len(site.chains()), len(site.chains()[0].bases)) == (True, 1, 1)
 
 
+@pytest.mark.extended
 def test_an_archiver_that_keeps_up_is_not_given_up_without_a_wait(new_site):
     site = new_site(erasure_wait_s=0)
     site.follow()
@@ -212,6 +213,7 @@ def test_an_idle_cluster_is_told_from_a_dead_archiver(site, monkeypatch):
     assert site.restore("--until", idle, "--yes").documents() == ["a"]
 
 
+@pytest.mark.extended
 def test_requests_to_the_bucket_follow_the_writes(site, bucket, monkeypatch):
     follower = site.follow(BUCKET)
 
@@ -314,7 +316,14 @@ def test_an_archiver_whose_first_segment_fails_continues_where_another_has_stopp
     assert site.restore().documents() == ["between"]
 
 
-@pytest.mark.parametrize("lost", ["all segments", "one segment", "the bases"])
+@pytest.mark.parametrize(
+    "lost",
+    [
+        pytest.param("all segments", marks=pytest.mark.extended),
+        "one segment",
+        pytest.param("the bases", marks=pytest.mark.extended),
+    ],
+)
 def test_an_archive_that_cannot_be_restored_is_reported_and_gets_a_base(site, monkeypatch, lost):
     follower = site.follow()
     for key in "abc":
@@ -394,6 +403,7 @@ def test_a_destination_that_goes_back_in_time_gets_a_base(site):
     assert site.restore().documents() == ["a", "b"]
 
 
+@pytest.mark.extended
 def test_a_destination_that_is_emptied_gets_a_base_and_stays_registered(site, monkeypatch):
     monkeypatch.setattr(follow, "BASE_CHECK_S", 0.0)
     follower = site.follow()

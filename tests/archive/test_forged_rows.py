@@ -46,7 +46,7 @@ def putting(monkeypatch, new_rows):
     forging(monkeypatch, change)
 
 
-@pytest.mark.parametrize("place", ["place", "backups"])
+@pytest.mark.parametrize("place", ["place", pytest.param("backups", marks=pytest.mark.extended)])
 @pytest.mark.parametrize(
     "changes",
     [{"keep_days": 0, "deletion_protection": False}, {"keep_days": 30}, {"importing": True}],
@@ -73,7 +73,7 @@ def test_a_signed_content_that_was_changed_or_removed_is_not_restored(made, monk
     restore(made, made.folder / "backups").refused(1, "books")
 
 
-@pytest.mark.parametrize("place", ["place", "backups"])
+@pytest.mark.parametrize("place", ["place", pytest.param("backups", marks=pytest.mark.extended)])
 def test_saved_scans_are_dropped_and_the_retention_stays(made, monkeypatch, place):
     putting(monkeypatch, lambda row: {keys.learned(row.number): b"forged", keys.EXPIRY_CURSORS: b"forged"})
     restored = restore(made, made.folder / place)
@@ -95,6 +95,7 @@ def test_a_repair_keeps_a_store_with_wrong_settings_unless_it_is_forced_or_damag
     assert (len(list(damaged.glob("damaged-*"))), len(list(data.glob("kept-*")))) == (1, 1)
 
 
+@pytest.mark.extended
 def test_a_recovered_ledger_gets_its_retention_back_by_a_move(made, tmp_path):
     node = NewNode(made.folder)
     succeeds(stele("backup", "restore", made.folder / "backups", node.data_dir))

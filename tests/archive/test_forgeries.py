@@ -171,7 +171,7 @@ def test_a_base_without_segments_is_restored_only_on_request(made, place):
 
 
 @pytest.mark.parametrize("failure", [GenericError("500"), PermissionDeniedError("403"), FileNotFoundError()])
-@pytest.mark.parametrize("key", ["b", "c"])
+@pytest.mark.parametrize("key", [pytest.param("b", marks=pytest.mark.extended), "c"])
 def test_a_failed_download_is_not_the_end(made, place, monkeypatch, failure, key):
     failing, get = segment_with(place, key).name, obstore.get
 

@@ -72,6 +72,7 @@ def test_a_rehearsal_that_has_archived_to_the_same_place_is_not_restored_unasked
     assert site.restore("--backup", production).documents() == ["real"]
 
 
+@pytest.mark.extended
 def test_two_restores_from_one_archive_are_never_mixed(site):
     archive(site, "shared")
     for restored, key in zip([site.restore(), site.restore()], ("left", "right"), strict=True):
@@ -92,7 +93,9 @@ def test_two_restores_from_one_archive_are_never_mixed(site):
     assert site.new_node().restore(site.place, "--log-key-only").documents() == ["right", "shared"]
 
 
-@pytest.mark.parametrize("writes", [1, 30], ids=["shorter log", "longer log"])
+@pytest.mark.parametrize(
+    "writes", [1, pytest.param(30, marks=pytest.mark.extended)], ids=["shorter log", "longer log"]
+)
 def test_a_node_that_went_back_without_a_recovery_begins_another_history(site, writes):
     site.follow().stop()
     data_dir, copy = site.node.config.data_dir, site.folder / "copy"
@@ -159,7 +162,7 @@ def test_prune_removes_erased_contents_with_their_segments(site):
     assert not with_secret & set(segments_in(site.place))
 
 
-@pytest.mark.parametrize("damage", ["missing", "changed"])
+@pytest.mark.parametrize("damage", [pytest.param("missing", marks=pytest.mark.extended), "changed"])
 def test_prune_keeps_the_last_sound_base(site, damage):
     archive(site, "a")
     archive(site, "b", whole=True)
@@ -272,6 +275,7 @@ def test_only_the_older_of_archive_and_backups_can_be_abandoned_whole(site, monk
     assert site.restore().documents() == ["a", "only in the backup"]
 
 
+@pytest.mark.extended
 def test_check_backup_checks_both_the_archive_and_the_newest_backup(site):
     archive(site, "a")
     site.put("b")
@@ -285,7 +289,15 @@ def test_check_backup_checks_both_the_archive_and_the_newest_backup(site):
         (site.folder / "away").rename(site.place / folder)
 
 
-@pytest.mark.parametrize("kind", ["file", "link", "folder", "denied"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("file", marks=pytest.mark.extended),
+        pytest.param("link", marks=pytest.mark.extended),
+        pytest.param("folder", marks=pytest.mark.extended),
+        "denied",
+    ],
+)
 def test_only_commands_that_answer_for_the_archive_need_it(site, monkeypatch, kind):
     succeeds(site.stele("backup", "create", site.place))
     top = site.place / "archive"

@@ -78,7 +78,14 @@ def assert_only(site, key, documents):
     assert site.restore("--identity", key.file).documents() == documents
 
 
-@pytest.mark.parametrize("before", ["none", "--plain", "old"])
+@pytest.mark.parametrize(
+    "before",
+    [
+        pytest.param("none", marks=pytest.mark.extended),
+        "--plain",
+        pytest.param("old", marks=pytest.mark.extended),
+    ],
+)
 def test_new_recipients_stop_the_other_archiver_until_it_has_them_too(site, keys, before):
     old, new, _ = keys
     options = {"none": {}, "--plain": {"plain": True}, "old": old.options}[before]
@@ -99,7 +106,7 @@ def test_new_recipients_stop_the_other_archiver_until_it_has_them_too(site, keys
     assert_only(site, new, ["a", "b", "c"])
 
 
-@pytest.mark.parametrize("had_recipients", [False, True])
+@pytest.mark.parametrize("had_recipients", [False, pytest.param(True, marks=pytest.mark.extended)])
 @pytest.mark.parametrize("event", ["none", "prune", "unfollow", "recovery"])
 def test_an_outdated_archiver_does_not_undo_a_change_by_starting_first(site, keys, had_recipients, event):
     old, new, _ = keys
@@ -120,7 +127,7 @@ def test_an_outdated_archiver_does_not_undo_a_change_by_starting_first(site, key
     assert len(listed(site)) == {"prune": 1}.get(event, 2)
 
 
-@pytest.mark.parametrize("has_recipients", [False, True])
+@pytest.mark.parametrize("has_recipients", [False, pytest.param(True, marks=pytest.mark.extended)])
 def test_a_return_to_earlier_recipients_needs_one_confirmation(site, keys, has_recipients):
     old, new, _ = keys
     options = old.options if has_recipients else {}
@@ -137,8 +144,12 @@ def test_a_return_to_earlier_recipients_needs_one_confirmation(site, keys, has_r
     assert site.restore("--identity", old.file).documents() == ["a"]
 
 
-@pytest.mark.parametrize("has_record", [True, False], ids=["recorded", "of 0.7.0"])
-@pytest.mark.parametrize("is_plain", [True, False], ids=["--plain", "old key"])
+@pytest.mark.parametrize(
+    "has_record", [True, pytest.param(False, marks=pytest.mark.extended)], ids=["recorded", "of 0.7.0"]
+)
+@pytest.mark.parametrize(
+    "is_plain", [True, pytest.param(False, marks=pytest.mark.extended)], ids=["--plain", "old key"]
+)
 def test_outdated_flags_do_not_undo_a_change_after_a_prune(site, keys, has_record, is_plain):
     outdated = {"plain": True} if is_plain else keys[1].options
     site.follow(**outdated).stop()
@@ -157,6 +168,7 @@ def test_a_first_plain_flag_ends_the_encryption(site, keys):
     assert [each["encrypted"] for each in listed(site)] == [True, False]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("witness", ["prune", "archiver"])
 def test_a_chain_that_an_archiver_of_0_7_has_joined_stays_mixed(site, keys, witness, monkeypatch):
     old, new, _ = keys
@@ -202,7 +214,11 @@ def test_of_two_archivers_that_start_at_once_with_different_recipients_one_stops
     assert_only(site, keys[winner], ["a"])
 
 
-@pytest.mark.parametrize("fate", [os.unlink, lambda path: path.write_text("{")], ids=["expired", "damaged"])
+@pytest.mark.parametrize(
+    "fate",
+    [pytest.param(os.unlink, marks=pytest.mark.extended), lambda path: path.write_text("{")],
+    ids=["expired", "damaged"],
+)
 def test_a_chain_without_its_record_is_not_continued(site, keys, fate):
     site.follow(**keys[0].options).stop()
     fate(next(site.place.glob("archive/recipients/*")))
@@ -253,7 +269,7 @@ def test_readable_segments_of_a_mixed_archive_are_reported_until_they_are_pruned
     assert_only(site, new, ["a", "b"])
 
 
-@pytest.mark.parametrize("is_mixed", [False, True])
+@pytest.mark.parametrize("is_mixed", [pytest.param(False, marks=pytest.mark.extended), True])
 def test_check_backup_reports_readable_segments(site, keys, is_mixed):
     mix(site, keys[0], {"plain": True} if is_mixed else keys[0].options, is_covered=True)
     checked = steled(
@@ -262,6 +278,7 @@ def test_check_backup_reports_readable_segments(site, keys, is_mixed):
     assert len(json.loads(succeeds(checked).out)["warnings"]) == is_mixed
 
 
+@pytest.mark.extended
 def test_a_mixed_archive_needs_one_identity_if_that_archiver_has_stored_every_write(site, keys):
     old, new, _ = keys
     mix(site, new, old.options, is_covered=True)
@@ -280,6 +297,7 @@ def test_a_restore_of_a_mixed_archive_names_both_ways_out(site, keys):
     assert_only(site, new, ["a", "b"])
 
 
+@pytest.mark.extended
 def test_a_plain_chain_of_0_7_is_continued(site):
     site.follow().stop()
     shutil.rmtree(site.place / "archive/recipients")
@@ -287,6 +305,7 @@ def test_a_plain_chain_of_0_7_is_continued(site):
     assert [(each["encrypted"], each["segment_recipients"]) for each in listed(site)] == [(False, [])]
 
 
+@pytest.mark.extended
 def test_the_bases_of_0_7_show_which_recipients_are_outdated(site, keys):
     for each in keys[:2]:
         site.follow(**each.options).stop()

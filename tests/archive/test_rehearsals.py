@@ -108,6 +108,7 @@ def test_a_restore_takes_the_rehearsed_base_and_skips_the_long_checks(made):
     succeeds(steled("fsck", node.data_dir))
 
 
+@pytest.mark.extended
 def test_the_newest_rehearsed_base_is_preferred(made, place, tmp_path):
     rehearsals = shutil.copy(made.rehearsals, tmp_path)
     succeeds(check(made, place, rehearsals))
@@ -116,6 +117,7 @@ def test_the_newest_rehearsed_base_is_preferred(made, place, tmp_path):
     assert download.call_args.args[1].id == made.second.id
 
 
+@pytest.mark.extended
 def test_a_nightly_backup_is_rehearsed_too(site):
     site.put("a")
     succeeds(site.stele("backup", "create", site.place))
@@ -125,7 +127,15 @@ def test_a_nightly_backup_is_rehearsed_too(site):
     assert (node.documents(), node.is_checked) == (["a"], False)
 
 
-@pytest.mark.parametrize("kind", ["missing", "garbage", "other digest", "in the destination"])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        pytest.param("missing", marks=pytest.mark.extended),
+        pytest.param("garbage", marks=pytest.mark.extended),
+        "other digest",
+        "in the destination",
+    ],
+)
 def test_an_unusable_file_leads_to_all_checks(made, place, tmp_path, kind):
     path = (place if kind == "in the destination" else tmp_path) / "rehearsals"
     line = msgspec.json.decode(made.rehearsals.read_bytes())
@@ -179,7 +189,7 @@ def test_a_changed_file_is_refused_and_the_other_base_is_named(made, place):
 
 
 @pytest.mark.parametrize("damage", DAMAGE)
-@pytest.mark.parametrize("key", ["rehearsed", "later"])
+@pytest.mark.parametrize("key", ["rehearsed", pytest.param("later", marks=pytest.mark.extended)])
 def test_a_changed_segment_is_refused(made, place, damage, key):
     DAMAGE[damage](segment_with(place, key), segment_with(place, "still later"))
     restore(made, place, "--backup", made.first.id).refused(1)
@@ -253,6 +263,7 @@ def test_a_used_node_id_is_found_before_the_long_checks(made):
         node.restore(made.place, "--policy", made.policy).refused(2, "n0 was a member")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("share", "code", "is_checked"), [(1.1, 74, False), (0.6, 0, True)])
 def test_little_space_is_found_before_the_long_checks(made, tmp_path, share, code, is_checked):
     """With room for only one of the checks, they run in turn."""
@@ -279,6 +290,7 @@ def test_a_verifier_that_is_killed_proves_nothing(made, tmp_path):
     assert (tmp_path / "new").read_bytes() == b""
 
 
+@pytest.mark.extended
 def test_an_archive_of_release_0_7_is_rehearsed_and_restored(site):
     site.put("a")
     follow = "-m", STELE, "backup", "follow", site.place, "--endpoints", site.node.url

@@ -24,6 +24,7 @@ from tests.waiting import eventually
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.extended
 def test_new_peers_join_a_restore_only_if_asked(site):
     site.follow().stop()
     peers = [f"--peers=p{n},zone-{n},127.0.0.1:{n},http://127.0.0.1:1{n}" for n in (1, 2)]
@@ -66,6 +67,7 @@ def test_everything_after_the_base_comes_back(site):
     assert site.node.alarms().keys() <= {"expiry-paused"}  # The new cluster has no archiver yet.
 
 
+@pytest.mark.extended
 def test_a_key_rotation_and_an_import_lie_between_base_and_end(site, new_site):
     other = new_site(cluster="other")
     other.node.ledger("moved", "t")
@@ -128,7 +130,10 @@ def test_a_newer_backup_beside_the_archive_is_not_passed_over(site):
     assert site.restore(*advised(r"the archive with (--backup [\w.]+)", text)).documents() == ["a"]
 
 
-@pytest.mark.parametrize("step", [(checked_restore.fsck, "check"), (restore_command, "recover")])
+@pytest.mark.parametrize(
+    "step",
+    [pytest.param((checked_restore.fsck, "check"), marks=pytest.mark.extended), (restore_command, "recover")],
+)
 def test_an_interrupted_restore_is_repeated(site, step):
     follower = site.follow()
     site.put("a")
@@ -196,6 +201,7 @@ def test_an_earlier_time_lists_what_it_undoes_and_asks(site):
     assert re.search(rf"not undone: .* shop; --until {until}", too_late.text)
 
 
+@pytest.mark.extended
 def test_check_backup_replays_the_archive(site):
     follower = site.follow()
     site.put("a")
@@ -208,6 +214,7 @@ def test_check_backup_replays_the_archive(site):
     assert report["archive"]["replayed_entries"] >= 2
 
 
+@pytest.mark.extended
 def test_the_wrong_log_key_is_found_before_the_download(site, new_site):
     site.put("a")
     site.follow()

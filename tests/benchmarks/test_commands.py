@@ -9,7 +9,7 @@ from tests.required import lacking
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("flag", ["--help", "-h"])
+@pytest.mark.parametrize("flag", ["--help", pytest.param("-h", marks=pytest.mark.extended)])
 def test_the_help_describes_each_subject(flag):
     printed = " ".join(bench(flag).split())
     for subject in SUBJECTS:

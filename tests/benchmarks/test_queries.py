@@ -7,7 +7,7 @@ from bench.common.connection import BenchmarkError
 from bench.queries import command, side, workload
 
 
-@pytest.mark.system
+@pytest.mark.extended
 async def test_a_missing_pgbench_is_noted_and_a_wrong_answer_ends_the_run(tmp_path, monkeypatch):
     monkeypatch.setattr(workload, "pgbench", lambda: None)
     monkeypatch.setattr(side, "event", lambda number: workload.event(number + 1))

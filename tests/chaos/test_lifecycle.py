@@ -18,6 +18,7 @@ def played(numbers, commit=None):
         lacking(f"it needs gcc and the git history: {error}")
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(600)
 def test_the_features_hold_together():
     outcomes = played([4, 5, 7])

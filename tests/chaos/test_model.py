@@ -44,6 +44,7 @@ class _Forgetful(Player):
         return answer
 
 
+@pytest.mark.extended
 def test_a_wrong_answer_is_found_and_told_in_a_short_script(endpoints: list[str]) -> None:
     player = _Forgetful(endpoints)
     failures = (explore(player, str(seed), 100) for seed in range(50))

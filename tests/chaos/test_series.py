@@ -15,6 +15,7 @@ def played(numbers, commit=None):
         lacking(f"it needs gcc and the git history: {error}")
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 def test_a_series_keeps_its_promises():
     for each in played([1, 2]):

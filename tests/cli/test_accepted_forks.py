@@ -113,6 +113,7 @@ def test_a_failed_search_says_why_and_hides_no_fork(story, monkeypatch):
         assert story.newest().forks == 1
 
 
+@pytest.mark.extended
 def test_the_search_reads_few_objects_and_sees_simultaneous_runs(story, monkeypatch):
     story.place = story.folder / "many"
     place, saved = CheckpointPlace(story.place), story.saved
@@ -155,6 +156,7 @@ def test_an_export_from_between_a_restore_and_its_acceptance_is_not_called_forge
     story.verify(*early, code=1)
 
 
+@pytest.mark.extended
 def test_an_export_of_a_lost_branch_passes_although_the_saving_clock_is_behind(story, monkeypatch):
     monkeypatch.setattr(checkpoint_saving, "_now", lambda: "2020-01-01T00:00:00.000000Z")
     with story.serving("at0"):
@@ -164,6 +166,7 @@ def test_an_export_of_a_lost_branch_passes_although_the_saving_clock_is_behind(s
     story.verify(*story.lost)
 
 
+@pytest.mark.extended
 def test_a_checkpoint_of_a_later_branch_counts_for_the_branch_that_shares_it(story):
     with story.serving("at1"):
         story.pay(7)
@@ -184,7 +187,7 @@ def test_a_checkpoint_of_a_later_branch_counts_for_the_branch_that_shares_it(sto
     story.verify(*forged, code=6)
 
 
-@pytest.mark.parametrize("has_times", [True, False])
+@pytest.mark.parametrize("has_times", [True, pytest.param(False, marks=pytest.mark.extended)])
 def test_a_new_export_does_not_pass_as_a_part_of_the_lost_branch(tmp_path, monkeypatch, has_times):
     if not has_times:  # As after a correction of the ledger's time.
         fetch = checkpoint_saving.Saver._fetch
@@ -207,6 +210,7 @@ def test_a_new_export_does_not_pass_as_a_part_of_the_lost_branch(tmp_path, monke
     story.run("verify", *forged, "--checkpoints", story.place, code=6)
 
 
+@pytest.mark.extended
 def test_a_fork_that_continues_one_of_two_simultaneous_checkpoints_is_not_called_forged(tmp_path):
     story, folders = Story(tmp_path), {}
     with story.serving():

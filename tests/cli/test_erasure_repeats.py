@@ -102,7 +102,7 @@ def site(alone, tmp_path, monkeypatch):
         yield Site(alone, monkeypatch, running)
 
 
-@pytest.mark.parametrize("listed", ["e", "period"])
+@pytest.mark.parametrize("listed", ["e", pytest.param("period", marks=pytest.mark.extended)])
 def test_a_repeat_ends_the_uploads_that_the_backup_has(site, listed):
     secret, staying = unique_text(), unique_text()
     site.leave_upload("e-abandoned", secret)
@@ -226,7 +226,9 @@ def test_key_changes_that_the_backup_has_are_followed_and_forgeries_are_not(site
         assert outcomes(site.repeat("abc", [policy])) == [(key, "0", "erased") for key in "abc"]
 
 
-@pytest.mark.parametrize("lost", ["nothing", "erasures", "documents"])
+@pytest.mark.parametrize(
+    "lost", [pytest.param("nothing", marks=pytest.mark.extended), "erasures", "documents"]
+)
 def test_an_unfinished_erasure_can_be_finished_after_a_recovery(site, lost):
     command = "erasure", "subject", "l", *ERIKA, *NOW, "--list-file"
     site.books.put("t", "held", {"patient": "Erika"})
@@ -260,7 +262,9 @@ def held_subject(site, *, code):
     return site.run(*command, code=code)
 
 
-@pytest.mark.parametrize("extent", [{"key": "e-held"}, {"prefix": "e-h"}])
+@pytest.mark.parametrize(
+    "extent", [{"key": "e-held"}, pytest.param({"prefix": "e-h"}, marks=pytest.mark.extended)]
+)
 def test_a_hold_that_the_restore_has_lost_is_named_and_stops_the_resumed_erasure(site, extent):
     site.books.write([Put("t", "e-held", {"fee": 1}), Put("t", "e-free", {"fee": 2})])
     site.back_up()

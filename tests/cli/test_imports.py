@@ -157,6 +157,7 @@ def test_an_unfinished_import_is_shown_wherever_rules_are(
     check(importing=False)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("keep_days", [0, 30])
 def test_erasure_and_expiry_are_said_to_wait_for_an_import(
     stele: Stele, ledger: str, other: ServedNode, monkeypatch: pytest.MonkeyPatch, keep_days: int
@@ -191,6 +192,7 @@ def test_a_time_after_the_last_imported_block_cannot_be_read(
     assert other.ask("GET", read + second["at"]).json["data"] == {"n": 1}
 
 
+@pytest.mark.extended
 def test_an_import_says_when_its_indexes_stall(
     stele: Stele, export: Path, other: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -422,6 +424,7 @@ def test_an_import_without_contents_is_not_proved(
     assert stele("import", export, "--endpoints", other.url, *options).code == Exit.UNAVAILABLE
 
 
+@pytest.mark.extended
 def test_the_report_of_a_moved_ledger_says_what_it_lacks(
     stele: Stele, ledger: str, export: Path, other: ServedNode, tmp_path: Path
 ) -> None:
@@ -625,6 +628,7 @@ def test_a_seal_over_another_state_leaves_nothing(ledger: str, export: Path, oth
     assert other.fatal == []
 
 
+@pytest.mark.extended
 def test_an_import_holds_up_other_writes_for_a_moment_at_a_time(
     ledger: str, export: Path, other: ServedNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -85,6 +85,7 @@ def test_a_download_replaces_a_file_of_which_the_document_has_a_copy(run):
     assert gzip.decompress(Path("copy").read_bytes()) == b"newer"
 
 
+@pytest.mark.extended
 def test_a_policy_with_comments_is_updated_in_place(run, policy):
     policy.write_text(f"# Compared with the operators' keys.\n\n{policy.read_text()}")
     assert run("policy update trust.policy -o trust.policy").code == 0

@@ -149,6 +149,7 @@ def test_a_private_file_on_standard_output_is_appended(tmp_path: Path) -> None:
     assert file.read_bytes() == b"earlier\nsecret\n"
 
 
+@pytest.mark.extended
 def test_output_is_utf_8_in_any_locale(stele: Stele, ledger: str) -> None:
     assert stele("document", "put", ledger, "t", "Zürich", '{"a":"✓"}').code == 0
     for environment in ({"LC_ALL": "C"}, {"PYTHONIOENCODING": "ascii"}, {"LC_ALL": "C", "PYTHONUTF8": "0"}):
@@ -157,6 +158,7 @@ def test_output_is_utf_8_in_any_locale(stele: Stele, ledger: str) -> None:
         assert [(each["key"], each["data"]) for each in json.loads(listed.stdout)] == [("Zürich", {"a": "✓"})]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("columns", ["0", "1", "many"])
 def test_help_on_a_terminal_without_a_width(columns: str) -> None:
     shown = shell('"$@" --help', COLUMNS=columns)
@@ -178,6 +180,7 @@ def test_streams_that_are_closed_or_full(stele: Stele, command: str, code: int, 
     assert (ended.returncode, ended.stderr) == (code, said)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("home", [None, "/proc/nowhere", "/dev/null"])
 def test_a_user_without_a_home_is_warned_once(
     stele: Stele, ledger: str, tmp_path: Path, home: str | None

@@ -182,6 +182,7 @@ def test_a_backup_of_a_local_ledger_is_restored(desk, monkeypatch):
         each.close(wait=True)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("has_policy", [False, True])
 def test_an_erasure_and_a_key_rotation(desk, has_policy):
     with desk.serving(seal_interval_s=0.05) as node, connect(node) as client:
@@ -237,6 +238,7 @@ def test_a_lost_newest_object_is_damage_and_crlf_is_no_damage(desk):
     desk.verify()
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("node")
 def test_a_second_cluster_is_not_advised_to_accept_a_fork(desk):
     desk.save()
@@ -246,6 +248,7 @@ def test_a_second_cluster_is_not_advised_to_accept_a_fork(desk):
         desk.save()
 
 
+@pytest.mark.extended
 def test_a_failover_and_narrow_roles(desk):
     with running_cluster(desk.folder) as own:
         own.client.create_ledger("other")
@@ -329,6 +332,7 @@ def test_damage_is_blamed_on_the_place_and_no_clock_decides_the_order(desk, monk
     desk.verify(code=1)
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("node")
 def test_the_requests_of_a_save_do_not_grow_with_earlier_checkpoints(desk, monkeypatch):
     memory = MemoryStore()
@@ -364,6 +368,7 @@ def test_only_a_successful_run_for_all_ledgers_is_reported(desk, monkeypatch):
     report.assert_called_once()
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("node")
 def test_the_unproved_key_of_a_successor_is_shown(desk):
     desk.save("books")
@@ -431,6 +436,7 @@ def test_a_recorded_deletion_of_another_history_is_not_regular(desk):
             desk.save(first, code=code)
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("node")
 def test_the_example_verifier_reads_crlf_and_suspects_other_keys(desk):
     policy, example = desk.folder / "policy", Path(__file__).parents[2] / "examples/verify_export.py"

@@ -179,7 +179,9 @@ def test_a_run_is_killed_after_each_step(single, books, folder, monkeypatch, row
     check_steps_ran_once(books, rows)
 
 
-@pytest.mark.parametrize("held", [b"DROP TABLE", b"n < 5", b"stele_batch_key"])
+@pytest.mark.parametrize(
+    "held", [b"DROP TABLE", pytest.param(b"n < 5", marks=pytest.mark.extended), b"stele_batch_key"]
+)
 def test_a_paused_run_repeats_nothing(single, books, folder, monkeypatch, held):
     rows = 1_100 if b"batch" in held else 3
     load(books, rows)
@@ -269,6 +271,7 @@ def test_batches_keep_the_meaning_of_a_statement(apply, books):
     assert counts(books) == {0: 1}
 
 
+@pytest.mark.extended
 def test_batches_may_compare_the_key_but_not_set_it(apply, books):
     load(books, 1_100)
     assert "primary key" in apply(f"{POSTGRES}UPDATE big SET (id, n) = (id + 5000, 1)", code=1).err
@@ -286,7 +289,7 @@ def test_a_half_done_fill_is_corrected_only_on_request(apply, books):
     assert counts(books) == {1: 1_099, 8: 1}
 
 
-@pytest.mark.parametrize("dialect", [PARTIQL, POSTGRES])
+@pytest.mark.parametrize("dialect", [pytest.param(PARTIQL, marks=pytest.mark.extended), POSTGRES])
 def test_no_other_statement_takes_over_a_half_done_fill(apply, books, dialect):
     load(books, 1_100)
     books.update("big", "999", set={"n": 8})
@@ -371,6 +374,7 @@ def test_the_file_of_a_deleted_record_does_not_run_again(stele, apply, books, fo
     assert books.query("SELECT VALUE n FROM t") == [1]
 
 
+@pytest.mark.extended
 def test_a_default_that_reads_the_clock_does_not_run_in_batches(apply, books):
     load(books, 1100)
     added = f"{POSTGRES}ALTER TABLE big ADD at timestamptz; ALTER TABLE big ALTER at SET DEFAULT now();"

@@ -142,6 +142,7 @@ def test_a_run_that_another_folder_overtakes_is_repeated(books, folder_of, monke
     assert books.apply_schema(repaired).applied == ["2.sql", "3.sql"]
 
 
+@pytest.mark.extended
 def test_advice_for_a_file_works_on_a_large_table(apply, books):
     load(books, 1_100)
 

@@ -85,6 +85,7 @@ def test_ctrl_c_ends_the_query_and_not_the_shell(single: Cluster, cars: str, tmp
         assert terminal.ended() == 0
 
 
+@pytest.mark.extended
 def test_a_transaction_shows_in_the_prompt(stele: Stele, cars: str, tmp_path: Path) -> None:
     with Terminal("shell", cars, STELE_STATE_DIR=str(tmp_path), PAGER="") as terminal:
         enter(terminal, cars, "BEGIN;\r")
@@ -97,6 +98,7 @@ def test_a_transaction_shows_in_the_prompt(stele: Stele, cars: str, tmp_path: Pa
         answer(terminal, cars, "ROLLBACK;\r", "no transaction is open")
 
 
+@pytest.mark.extended
 def test_long_output_goes_through_the_pager(cars: str, tmp_path: Path) -> None:
     with Terminal("shell", cars, STELE_STATE_DIR=str(tmp_path), PAGER="sed s/^/paged/") as terminal:
         many = "SELECT VALUE 1 FROM t AS a, t AS b, t AS c, t AS d, t AS e, t AS f;\r"

@@ -43,7 +43,14 @@ async def by_role(cluster: Cluster) -> tuple[Node, list[Node]]:
     return leader, [node for node in cluster.nodes() if node.id != leader.id]
 
 
-@pytest.mark.parametrize("case", ["the leader", "a follower", "the leader behind a follower"])
+@pytest.mark.parametrize(
+    "case",
+    [
+        "the leader",
+        pytest.param("a follower", marks=pytest.mark.extended),
+        pytest.param("the leader behind a follower", marks=pytest.mark.extended),
+    ],
+)
 async def test_one_slow_call_at_most(three: Cluster, case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     # Only the watch for silence can end an attempt at a frozen node.
     once = Transport._attempt_once

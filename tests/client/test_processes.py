@@ -86,6 +86,7 @@ def test_a_client_made_before_a_fork_works_in_the_children(single: Cluster, ledg
     )
 
 
+@pytest.mark.extended
 def test_closing_a_client_before_or_after_a_fork_closes_it_there_alone(single: Cluster, ledger: str) -> None:
     run(
         """
@@ -151,6 +152,7 @@ def test_clients_that_nobody_closed_leave_without_a_word(single: Cluster, ledger
     )
 
 
+@pytest.mark.extended
 def test_a_client_in_two_live_event_loops_says_what_to_do(single: Cluster) -> None:
     run(
         """

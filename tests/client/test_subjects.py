@@ -119,6 +119,7 @@ def listings(request, monkeypatch):
     return request.param, paths
 
 
+@pytest.mark.extended
 def test_a_search_lists_only_the_matches_if_its_scan_ends(plain, listings):
     plain.bulk([Put("cars", f"k{number:04}", {"n": number}) for number in range(1500)])
     plain.put("cars", "k0999", {"n": -1})
@@ -146,6 +147,7 @@ def test_a_prefix_is_not_a_pattern(plain, prefix):
     assert keys(plain.plan_erasure(where="n = 1", prefix=prefix, reason="r").documents) == [f"{prefix}1"]
 
 
+@pytest.mark.extended
 def test_a_search_ends_once_it_has_too_many_documents(plain, listings, monkeypatch):
     plain.bulk([Put("cars", f"k{number:04}", {"n": number}) for number in range(2100)])
     monkeypatch.setattr(search, "PLAN_DOCUMENTS_MAX", 5)

@@ -205,6 +205,7 @@ def test_access_control_of_a_cluster(members: Members, tmp_path: Path) -> None:
         assert not any(secret in members.log(node_id) for secret in secrets)
 
 
+@pytest.mark.extended
 def test_denials_are_logged_by_the_node_that_the_client_asked(members: Members, tmp_path: Path) -> None:
     admin, leader = admin_and_leader(members, tmp_path)
     follower = next(each for each in members.http if each != leader)

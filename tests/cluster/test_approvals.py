@@ -48,6 +48,7 @@ async def test_approvals_outlive_the_leader(sound: Cluster) -> None:
         await converged(session, sound, LEDGER)
 
 
+@pytest.mark.extended
 async def test_a_request_ends_when_its_time_has_passed(sound: Cluster) -> None:
     ada = SigningKey("ada", Ed25519PrivateKey.generate())
     async with Client([node.http for node in sound.nodes()]) as client:

@@ -81,7 +81,9 @@ def last_sent_s(members: Members, node_id: str) -> float:
         return float(answer.read().partition(b"\nstele_backup_sent_timestamp_seconds ")[2].split()[0])
 
 
-@pytest.mark.parametrize("damage", [flip_a_bit, garble_the_identity])
+@pytest.mark.parametrize(
+    "damage", [flip_a_bit, pytest.param(garble_the_identity, marks=pytest.mark.extended)]
+)
 def test_a_damaged_node_stops_and_another_one_is_backed_up(
     members: Members, tmp_path: Path, damage: Callable[[Members, str], None]
 ) -> None:

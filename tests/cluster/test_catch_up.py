@@ -82,6 +82,7 @@ def test_a_node_that_was_down_for_longer_than_the_log_is_kept(members: Members) 
     assert not (members.root / leader / "checkpoint").exists()
 
 
+@pytest.mark.extended
 def test_rules_that_changed_while_a_node_was_down(members: Members) -> None:
     """It compares what its own rules protect with the snapshot."""
     leader = members.leader()
@@ -136,6 +137,7 @@ def begin_to_receive(members: Members) -> tuple[str, str, str]:
     return leader, down, witness
 
 
+@pytest.mark.extended
 def test_kill_9_while_a_snapshot_comes(slow_members: Members) -> None:
     members = slow_members
     leader, down, _ = begin_to_receive(members)
@@ -163,6 +165,7 @@ def test_kill_9_of_the_leader_while_it_sends_a_snapshot(slow_members: Members) -
     assert members.export(down) == members.export(leader) == members.export(witness)
 
 
+@pytest.mark.extended
 def test_a_node_whose_data_directory_was_wiped(members: Members) -> None:
     leader = members.leader()
     members.create(leader)
@@ -191,6 +194,7 @@ def install_and_die(members: Members, leader: str, step: str) -> None:
     members.until_caught_up(down, leader)
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 def test_kill_9_at_every_step_of_an_installation(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
     leader = members.leader()

@@ -112,6 +112,7 @@ def test_what_was_told_of_the_recent_past_stays_so_under_load_and_without_the_le
     assert [(at, shown(at)) for at, _ in told] == told
 
 
+@pytest.mark.extended
 def test_a_node_that_was_down_while_all_clocks_were_wrong_accepts_their_erasures(
     timed: Timed, client: BlockingClient
 ) -> None:

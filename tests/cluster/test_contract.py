@@ -69,12 +69,13 @@ def part_to_test(schema: dict[str, Any]) -> dict[str, Any]:
     return schema
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(
     ("phase", "mode"),
     [
         ("coverage", "positive"),
-        pytest.param("coverage", "negative", marks=pytest.mark.extended),
+        ("coverage", "negative"),
         pytest.param("fuzzing", "all", marks=pytest.mark.slow),
     ],
 )

@@ -171,6 +171,7 @@ def run_as_user(node: Node, state: Path, *arguments: object) -> None:
     assert done.code == 0, done.err
 
 
+@pytest.mark.extended
 async def test_keys_rotate_while_the_cluster_runs(cluster: Cluster, tmp_path: Path) -> None:
     async with aiohttp.ClientSession(timeout=TIMEOUT) as session:
         await prepare(session, cluster)
@@ -273,6 +274,7 @@ def test_a_log_key_counts_only_once_every_node_has_it(tmp_path: Path) -> None:
         assert all(members.ask(each, "GET", "/readyz")[0] == 200 for each in members.http)
 
 
+@pytest.mark.extended
 def test_a_policy_of_all_replicas_survives_two_changes_while_one_is_down(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

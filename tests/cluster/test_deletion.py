@@ -57,6 +57,7 @@ async def test_erased_text_leaves_the_files_of_deleted_ledgers(sound: Cluster) -
     assert {node.id: node.pid for node in sound.nodes()} == processes
 
 
+@pytest.mark.extended
 def test_every_node_sees_the_end_of_signed_rules_before_their_ledger_is_deleted(members: Members) -> None:
     """One that returns later gets a snapshot without the signatures, and would have to stop."""
     judge = SigningKey("judge", Ed25519PrivateKey.generate())

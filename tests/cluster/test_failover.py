@@ -60,6 +60,7 @@ async def test_an_idempotency_key_has_one_answer_through_a_leader_change(sound: 
             assert [r["version"] for r in (await answer.json())["revisions"]] == [0]
 
 
+@pytest.mark.extended
 async def test_every_node_takes_every_request(sound: Cluster) -> None:
     async with aiohttp.ClientSession(timeout=TIMEOUT) as session:
         await prepare(session, sound)
@@ -74,6 +75,7 @@ async def test_every_node_takes_every_request(sound: Cluster) -> None:
         await converged(session, sound, LEDGER)
 
 
+@pytest.mark.extended
 async def test_a_node_that_was_away_catches_up_by_itself(sound: Cluster) -> None:
     async with aiohttp.ClientSession(timeout=TIMEOUT) as session:
         await prepare(session, sound)
@@ -88,6 +90,7 @@ async def test_a_node_that_was_away_catches_up_by_itself(sound: Cluster) -> None
         assert await converged(session, sound, LEDGER) > 2
 
 
+@pytest.mark.extended
 async def test_a_node_that_was_deaf_comes_back_without_one_failed_request(sound: Cluster) -> None:
     async with aiohttp.ClientSession(timeout=TIMEOUT) as session:
         await prepare(session, sound)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import aiohttp
+import pytest
 
 from stele.client import BulkLine, Client
 from tests.cluster.cluster import Cluster, converged, leader_of
@@ -12,6 +13,7 @@ LEDGER, TABLE = "indexing", "cars"
 DOCUMENTS = 12_000
 
 
+@pytest.mark.extended
 async def test_a_new_leader_goes_on_building(sound: Cluster) -> None:
     endpoints = [node.http for node in sound.nodes()]
     async with Client(endpoints) as client, aiohttp.ClientSession() as session:

@@ -108,6 +108,7 @@ def test_absent_nodes_are_no_members_and_any_leader_admits_them(nodes: Recovered
     assert "to do" not in nodes.cluster("check").err
 
 
+@pytest.mark.extended
 def test_a_standby_stays_one(nodes: Recovered) -> None:
     nodes.recover("n3")
     nodes.start("n3")
@@ -117,6 +118,7 @@ def test_a_standby_stays_one(nodes: Recovered) -> None:
     assert nodes.roles("--voters=2") == {"n3": "voter", "n4": "voter", "n5": "standby"}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("nodes", "options"),
     [(("n3", "n4", "n5", "n6"), ("--add-peers",)), (("n3", "n4", "n6"), ())],
@@ -146,6 +148,7 @@ def test_two_recovered_nodes_raise_an_alarm_until_one_starts_empty(nodes: Recove
     assert nodes.roles("--voters=3") == THREE_VOTERS
 
 
+@pytest.mark.extended
 def test_a_repeated_recovery_names_the_nodes_that_it_has_recorded(nodes: Recovered) -> None:
     settings, log = nodes.root / "n3.toml", nodes.root / "again.log"
     assert "n4 and n5" in nodes.recover("n3")

@@ -49,7 +49,7 @@ def start_waiting(members):
     assert "has lost its database" in members.ask("n0", "GET", DOCUMENT)[1]["detail"]
 
 
-@pytest.mark.parametrize("remedy", ["move back", "begin anew"])
+@pytest.mark.parametrize("remedy", ["move back", pytest.param("begin anew", marks=pytest.mark.extended)])
 def test_members_without_their_stores_wait_at_every_start(members, remedy):
     for each in members.http:
         (members.root / each / "store").rename(members.root / f"moved-{each}")

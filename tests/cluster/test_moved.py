@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import aiohttp
+import pytest
 
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import Members
@@ -23,6 +24,7 @@ async def test_nodes_that_moved_are_found_where_the_settings_say(cluster: Cluste
             assert [each["http"] for each in members] == [each.http for each in cluster.nodes()]
 
 
+@pytest.mark.extended
 def test_a_node_that_was_added_later_forwards_to_a_leader_that_moved(members: Members) -> None:
     """Its settings name another founder."""
     added = members.join("n3", "n0")

@@ -8,6 +8,7 @@ import threading
 import time
 
 import aiohttp
+import pytest
 from botocore.exceptions import ClientError, ConnectionError, HTTPClientError
 
 from tests.cluster.cluster import Cluster, leader_of
@@ -95,6 +96,7 @@ async def kill_leader(cluster: Cluster) -> None:
         cluster.kill(await leader_of(session, cluster))
 
 
+@pytest.mark.extended
 def test_every_node_gives_a_ledger_the_same_arn(sound: Cluster) -> None:
     clients = [client("qldb", node.http) for node in sound.nodes()]
     made = clients[0].create_ledger(Name="named", PermissionsMode="STANDARD")

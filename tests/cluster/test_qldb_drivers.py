@@ -199,6 +199,7 @@ async def answers_of_postgres(amounts: list[Decimal], questions: list[Any]) -> l
     return found
 
 
+@pytest.mark.extended
 async def test_decimals_agree_with_postgres(drivers: Path, tmp_path: Path) -> None:
     if postgres.programs() is None:
         lacking("needs PostgreSQL")

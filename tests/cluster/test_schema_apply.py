@@ -13,6 +13,7 @@ from tests.waiting import eventually
 SCRIPT = "ALTER TABLE big ADD m INT; UPDATE big SET n = n + 1, m = 7; ALTER TABLE big ALTER m SET NOT NULL;"
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("rows", "kills"), [(10_500, 2), pytest.param(100_000, 12, marks=pytest.mark.slow)])
 def test_each_row_changes_once(sound, tmp_path, rows, kills):

@@ -82,6 +82,7 @@ class Load:
         self._thread.join()
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     ("kills", "node_kills"),

@@ -419,6 +419,7 @@ def test_prometheus_reaches_a_node_by_the_name_in_its_certificate(helm: Path, tm
     assert target["labels"]["job"] == "stele/default/bank"
 
 
+@pytest.mark.extended
 def test_kubernetes_takes_the_objects_and_restricted_pods(helm: Path, kubectl: list[str]) -> None:
     found = render(
         helm,

@@ -64,6 +64,7 @@ def test_the_unit_saves_and_reports(follow):
     follow(guide, "accounts", command.replace("${PLACE}", place).split(), re.findall(r"(STELE_\w+)=", unit))
 
 
+@pytest.mark.extended
 def test_the_cronjob_saves_and_reports(follow, helm):
     guide = sections("operate/kubernetes")["Saved checkpoints"]
     (job,) = checkpoints_pod(render(helm, *CHECKPOINTS))["spec"]["containers"]

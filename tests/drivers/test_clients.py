@@ -76,8 +76,8 @@ def pgx(folder, name="transfer"):
     [
         psql,
         psycopg3,
-        asyncpg,
-        jdbc,
+        pytest.param(asyncpg, marks=pytest.mark.extended),
+        pytest.param(jdbc, marks=pytest.mark.extended),
         *(pytest.param(each, marks=pytest.mark.extended) for each in (node_postgres, odbc, pgx)),
     ],
 )

@@ -9,7 +9,7 @@ import pytest
 
 from tests.drivers.programs import environment_of
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.extended
 
 SETTINGS = """
 import os

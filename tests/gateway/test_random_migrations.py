@@ -11,6 +11,7 @@ from tests.postgres_server import postgres, postgres_server  # noqa: F401
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, 60))])
 def test_random_migrations_are_those_of_postgres(database, stele_blocking_ledger, postgres, seed):  # noqa: F811
     with (

@@ -137,7 +137,9 @@ def outcome(connection, statement):
     return [each.name for each in cursor.description], sorted(cursor, key=repr)
 
 
-@pytest.mark.parametrize("rows", [ROWS, ""], ids=["filled", "empty"])
+@pytest.mark.parametrize(
+    "rows", [ROWS, pytest.param("", marks=pytest.mark.extended)], ids=["filled", "empty"]
+)
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_renames_give_the_answers_of_postgres(database, postgres, script, rows):  # noqa: F811
     with (

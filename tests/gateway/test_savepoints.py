@@ -69,7 +69,14 @@ def test_random_transactions_are_those_of_postgres(database, postgres, seed):  #
     judge.check_journal(export_of(database))
 
 
-@pytest.mark.parametrize("program", ["django", "psycopg", "sqlalchemy"])
+@pytest.mark.parametrize(
+    "program",
+    [
+        pytest.param("django", marks=pytest.mark.extended),
+        "psycopg",
+        pytest.param("sqlalchemy", marks=pytest.mark.extended),
+    ],
+)
 def test_a_library_gets_the_result_of_postgres(database, postgres, program):  # noqa: F811
     wanted = nested(program, postgres.dsn)
     assert "outer" in wanted[0]

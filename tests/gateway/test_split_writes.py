@@ -83,6 +83,7 @@ def test_an_upsert_of_a_query_refuses_a_repeated_key_before_its_first_part(both)
     both(CONTENTS)
 
 
+@pytest.mark.extended
 def test_an_upsert_in_parts_finds_repeated_values_of_a_partial_index(both):
     both("CREATE TABLE t (id int, v text, n int)")
     both("CREATE UNIQUE INDEX ON t (id) WHERE n > 0")
@@ -92,6 +93,7 @@ def test_an_upsert_in_parts_finds_repeated_values_of_a_partial_index(both):
     both(upsert, [1])
 
 
+@pytest.mark.extended
 def test_an_upsert_in_parts_compares_keys_in_the_style_of_the_session(both):
     both("CREATE TABLE t (id text PRIMARY KEY, v text, n int)")
     keys = ["'P1D'", *[f"'{number}'" for number in range(30)], "interval '1 day'::text"]
@@ -117,12 +119,14 @@ def test_a_write_whose_parts_would_read_each_other_changes_nothing(ours):
         assert outcome(ours, CONTENTS) == before
 
 
+@pytest.mark.extended
 def test_a_column_may_have_the_name_of_its_table(both):
     both("CREATE TABLE n (id int, v text, n int)")
     both("INSERT INTO n (id) SELECT id FROM generate_series(1, 30) id")
     assert both(f"UPDATE n SET n = 1, v = {WIDE} WHERE n IS NULL")[0] == "UPDATE 30"
 
 
+@pytest.mark.extended
 def test_the_refusal_without_the_setting_advises_it(ours):
     ours.execute("CREATE TABLE t (id int PRIMARY KEY, v text); SET stele.commit_in_parts = off")
     insert = f"INSERT INTO t SELECT n, {WIDE} FROM generate_series(1, 30) n"

@@ -73,7 +73,7 @@ def start(cluster: list[Guarded]) -> None:
     )
 
 
-@pytest.mark.parametrize("in_hardware", [("n0",), ("n1", "n2")])
+@pytest.mark.parametrize("in_hardware", [pytest.param(("n0",), marks=pytest.mark.extended), ("n1", "n2")])
 def test_nodes_with_the_log_key_in_different_forms_authenticate_each_other(
     softhsm: SoftHsm, cluster: list[Guarded], tmp_path: Path, in_hardware: tuple[str, ...]
 ) -> None:
@@ -93,6 +93,7 @@ def test_nodes_with_the_log_key_in_different_forms_authenticate_each_other(
             assert node.run(forwarder.get(other.config.node_id, "/v1/access/whoami", 30.0)) is not None
 
 
+@pytest.mark.extended
 def test_the_corrected_setting_replaces_a_former_cosigner_key_after_the_loss_of_a_disk(
     softhsm: SoftHsm, cluster: list[Guarded]
 ) -> None:
@@ -122,6 +123,7 @@ def test_the_corrected_setting_replaces_a_former_cosigner_key_after_the_loss_of_
         assert client.ledger("cars").checkpoint(cosignatures=3).size > 0
 
 
+@pytest.mark.extended
 def test_the_cosigner_key_of_another_node_is_an_alarm_until_it_is_rotated(
     softhsm: SoftHsm, cluster: list[Guarded]
 ) -> None:

@@ -181,6 +181,7 @@ def test_a_former_log_key_does_not_return_from_the_settings(
         assert node.alarms() == {}
 
 
+@pytest.mark.extended
 def test_the_setting_replaces_a_lost_file_of_log_keys(softhsm: SoftHsm, node: ServedNode) -> None:
     node.ledger("cars")
     settings = rotate(softhsm, node)
@@ -203,6 +204,7 @@ def test_a_key_that_the_cluster_has_used_is_no_next_key(
     assert log_keys(node) == ["log", "log2"]
 
 
+@pytest.mark.extended
 def test_former_keys_are_skipped_while_their_token_is_away(
     softhsm: SoftHsm, label: str, node: ServedNode
 ) -> None:
@@ -217,6 +219,7 @@ def test_former_keys_are_skipped_while_their_token_is_away(
     eventually(lambda: signatures(node) == (2, 2))
 
 
+@pytest.mark.extended
 def test_qldb_clients_retry_on_a_node_that_started_without_its_token(
     softhsm: SoftHsm, label: str, tmp_path: Path
 ) -> None:
@@ -294,6 +297,7 @@ def test_a_log_key_whose_token_is_lost_is_reset(softhsm: SoftHsm, tmp_path: Path
             node.stop()
 
 
+@pytest.mark.extended
 def test_a_setting_that_names_an_unused_key_in_hardware_is_an_alarm(
     softhsm: SoftHsm, label: str, tmp_path: Path
 ) -> None:
@@ -307,6 +311,7 @@ def test_a_setting_that_names_an_unused_key_in_hardware_is_an_alarm(
         node.stop()
 
 
+@pytest.mark.extended
 def test_the_settings_move_the_same_keys_to_another_token(softhsm: SoftHsm, tmp_path: Path) -> None:
     old, new = softhsm.token(), softhsm.token()
     files = {"log_key_file": tmp_path / "log.pem", "cosigner_key_file": tmp_path / "own.pem"}
@@ -352,7 +357,7 @@ def test_a_uri_does_not_overwrite_a_private_key(softhsm: SoftHsm, tmp_path: Path
         node.stop()
 
 
-@pytest.mark.parametrize("waiting_is_lost", [True, False])
+@pytest.mark.parametrize("waiting_is_lost", [True, pytest.param(False, marks=pytest.mark.extended)])
 def test_a_reset_takes_the_key_of_the_setting_and_not_a_waiting_one(
     softhsm: SoftHsm, tmp_path: Path, *, waiting_is_lost: bool
 ) -> None:
@@ -377,6 +382,7 @@ def test_a_reset_takes_the_key_of_the_setting_and_not_a_waiting_one(
             node.stop()
 
 
+@pytest.mark.extended
 def test_a_reset_from_a_file_needs_exactly_one_new_key_that_signs(softhsm: SoftHsm, tmp_path: Path) -> None:
     lost = softhsm.token()
     keys = [HardwareKey.create(softhsm.uri(each, "log")) for each in (lost, softhsm.token())]
@@ -391,6 +397,7 @@ def test_a_reset_from_a_file_needs_exactly_one_new_key_that_signs(softhsm: SoftH
         assert recover(node.config, "a dead token", lambda: None, reset_log_key=True).log_key_reset
 
 
+@pytest.mark.extended
 def test_a_uri_in_place_of_a_cosigner_key_file_must_be_set_back(
     softhsm: SoftHsm, label: str, tmp_path: Path
 ) -> None:
@@ -423,6 +430,7 @@ def test_a_waiting_log_key_is_replaced_only_if_it_cannot_sign(
         rotate_log(node.config)
 
 
+@pytest.mark.extended
 def test_a_waiting_cosigner_key_does_not_override_a_uri(
     softhsm: SoftHsm, label: str, node: ServedNode
 ) -> None:
@@ -440,6 +448,7 @@ def test_a_waiting_cosigner_key_does_not_override_a_uri(
     check_proved(node, "a")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("way", ["rotate-log first", "remove its entry, the last one"])
 def test_a_waiting_log_key_makes_way(softhsm: SoftHsm, label: str, node: ServedNode, way: str) -> None:
     waiting, new = softhsm.uri(label, "waiting"), softhsm.uri(label, "new")

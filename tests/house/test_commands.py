@@ -53,6 +53,7 @@ GUESTS = {ROOT / "docs/start/postgres.md": (ROOT / "docs/verify/questions.md", "
 """Pages that run within another page, before one of its headings, because they need its database."""
 DOCUMENTS = [path for path in DOCUMENTS if path not in dict(GUESTS.values())]
 FOLDERS = sorted({path.parent for path in DOCUMENTS})
+FIRST_STEPS = (ROOT, ROOT / "docs/start")
 
 pytestmark = pytest.mark.system
 
@@ -91,7 +92,11 @@ def run(script: str, *, folder: Path, home: Path, path: str) -> None:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("folder", FOLDERS, ids=relative)
+@pytest.mark.parametrize(
+    "folder",
+    [each if each in FIRST_STEPS else pytest.param(each, marks=pytest.mark.extended) for each in FOLDERS],
+    ids=relative,
+)
 def test_commands_of_a_folder_work(
     folder: Path, cluster: Cluster, tmp_path: Path, scripts: Path, subtests: pytest.Subtests
 ) -> None:

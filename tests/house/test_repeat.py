@@ -59,7 +59,9 @@ def test_a_change_without_tests_is_no_success():
 
 
 @pytest.mark.system
-@pytest.mark.parametrize(("passing", "runs", "status"), [(1, 2, 1), (9, 3, 0)])
+@pytest.mark.parametrize(
+    ("passing", "runs", "status"), [(1, 2, 1), pytest.param(9, 3, 0, marks=pytest.mark.extended)]
+)
 def test_a_new_test_is_repeated_until_it_fails(monkeypatch, passing, runs, status):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     Path("test_new.py").write_text(

@@ -157,11 +157,8 @@ EVENTS: dict[str, Callable[[Hosts], None]] = {
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.system
-@pytest.mark.parametrize(
-    "part",
-    [each if each == "Disks and hosts" else pytest.param(each, marks=pytest.mark.extended) for each in PARTS],
-)
+@pytest.mark.extended
+@pytest.mark.parametrize("part", PARTS)
 def test_a_part_of_the_year(part: str, hosts: Hosts) -> None:
     if "clock" in part and not hosts.clocks:
         pytest.skip("the shim before the clocks needs gcc")

@@ -136,6 +136,7 @@ def test_a_host_starts_the_node_of_a_folder_and_forks_in_c(books, monkeypatch):
         check_forks(ledger, books.as_uri())
 
 
+@pytest.mark.extended
 def test_a_child_that_continues_uncommitted_writes_is_warned_once(books):
     with stele.open(books) as ledger:
         ledger.create_table("names")
@@ -145,6 +146,7 @@ def test_a_child_that_continues_uncommitted_writes_is_warned_once(books):
         assert sorted(ledger.query("SELECT VALUE name FROM names")) == ["child", "parent"]
 
 
+@pytest.mark.extended
 def test_the_clients_of_a_cluster_notice_a_fork_in_c(tmp_path):
     with _running_cluster(tmp_path, 1, {}) as cluster, BlockingClient(cluster.endpoints) as client:
         client.create_ledger("books")

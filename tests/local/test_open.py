@@ -44,6 +44,7 @@ def sockets():
     return list(Path(os.environ["STELE_SOCKET_DIR"]).iterdir())
 
 
+@pytest.mark.extended
 async def test_both_twins_share_a_long_path_in_an_application_with_its_own_modules(books, monkeypatch):
     for name in ("storage.py", "node.py"):
         (books.parent / name).write_text("raise SystemExit")
@@ -110,6 +111,7 @@ def test_the_node_stays_for_an_idle_user_and_for_an_erasure(books):
     assert not any(secret.encode() in each.read_bytes() for each in (books / "store").iterdir())
 
 
+@pytest.mark.extended
 def test_the_node_ends_although_its_first_user_blocks_signals(books):
     program = "import signal as s, stele; s.pthread_sigmask(s.SIG_BLOCK, [s.SIGTERM]); stele.open('books')"
     subprocess.run([sys.executable, "-c", program], check=True)
@@ -208,6 +210,7 @@ def test_a_restored_folder_takes_only_its_own_keys_and_stays_out_of_git(books):
     assert not subprocess.check_output(["git", "-C", "repository", "status", "--porcelain"])
 
 
+@pytest.mark.extended
 def test_an_option_overrides_the_variable_of_the_other_place(books):
     write(books)
     nowhere = books.with_name("nowhere")
@@ -217,6 +220,7 @@ def test_an_option_overrides_the_variable_of_the_other_place(books):
     assert command("ledger", "list", "--local", books, "--endpoints", books.as_uri()).code == 2
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("system", ["macos", "windows"])
 def test_macos_serves_a_folder_and_windows_refuses(books, system):
     program = "import stele; print(stele.open('books').query('SELECT VALUE 6 * 7'))"
@@ -241,6 +245,7 @@ def test_an_existing_folder_becomes_private(books):
     assert books.stat().st_mode & 0o777 == 0o700
 
 
+@pytest.mark.extended
 def test_the_advice_for_a_folder_that_was_created_again_works(books, monkeypatch):
     receipt = "receipt", "get", "books", "fees", "a", "--local", books, "-o", "a.json"
     write(books)
@@ -265,6 +270,7 @@ def test_a_write_survives_files_that_were_replaced_under_the_node(books):
     assert read(books, "after").proof
 
 
+@pytest.mark.extended
 def test_git_ignores_the_folder_and_readable_keys_become_private(books):
     write(books)
     end_node(books)

@@ -74,6 +74,7 @@ def must(*arguments):
     assert done.code == 0, done.err
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "flags", [["--preload"], pytest.param([], marks=pytest.mark.slow)], ids=["preload", "plain"]
 )

@@ -20,6 +20,7 @@ from node import limits
 from node.demo import sample, supervisor
 from node.trust.keys.signing_keys import load_log_keys
 from stele.client import BlockingClient, WriteOnceViolation
+from tests.forks import Forked, start_steled
 from tests.node.served import STARTED_WITHIN_S
 from tests.node.test_config import steled
 from tests.ports import free_demo_port
@@ -36,7 +37,7 @@ class Demo:
         self.directory = directory
         self.ready_file = directory / "ready.json"
         self.port = free_demo_port()
-        self.process: subprocess.Popen[bytes] | None = None
+        self.process: subprocess.Popen[bytes] | Forked | None = None
 
     def command(self, port: int) -> list[str]:
         options = ["--nodes", "1", "--data", str(self.directory / "data"), "--port", str(port)]
@@ -46,6 +47,11 @@ class Demo:
         environment = {**os.environ, "PYTHONPATH": os.pathsep.join(path for path in sys.path if path)}
         with (self.directory / "demo.log").open("ab") as log:
             self.process = subprocess.Popen(self.command(self.port), stdout=log, stderr=log, env=environment)
+        return dict(eventually(self.ready, "the demo did not come up"))
+
+    def fork(self) -> dict[str, Any]:
+        """A cheaper `start`, for tests that do not look at the demo's processes."""
+        self.process = start_steled(self.command(self.port)[3:], self.directory / "demo.log")
         return dict(eventually(self.ready, "the demo did not come up"))
 
     def ready(self) -> dict[str, Any]:
@@ -121,7 +127,7 @@ def test_a_demo_serves_a_sample_restarts_its_nodes_and_goes_on_with_its_data(dem
 
 
 def test_the_sample_has_exact_amounts_and_keeps_what_a_user_did_to_its_tables(demo: Demo) -> None:
-    with BlockingClient(demo.start()["nodes"][0]["http"]) as client:
+    with BlockingClient(demo.fork()["nodes"][0]["http"]) as client:
         ledger = client.ledger(sample.LEDGER)
         prices = [each.data["price"] for each in ledger.scan("sales")]
         assert len(prices) == 150
@@ -131,7 +137,7 @@ def test_the_sample_has_exact_amounts_and_keeps_what_a_user_did_to_its_tables(de
             ledger.delete("sales", "0001")
         ledger.drop_table("sales")
         demo.signal(signal.SIGTERM)
-        demo.start()
+        demo.fork()
         active = ledger.query("SELECT VALUE name FROM information_schema.user_tables WHERE status = 'ACTIVE'")
         assert sorted(active) == ["owners", "vehicles"]
 
@@ -141,7 +147,7 @@ def gateway_pids(demo):
     return [pid for pid in map(int, children) if pid != demo.node_pid]
 
 
-@pytest.mark.parametrize("ending", [signal.SIGTERM, signal.SIGKILL])
+@pytest.mark.parametrize("ending", [pytest.param(signal.SIGTERM, marks=pytest.mark.extended), signal.SIGKILL])
 def test_the_gateway_starts_at_a_connection_and_ends_with_the_demo(demo, ending):
     address = demo.start()["nodes"][0]["postgres"]
     line = f"psql -h {address.replace(':', ' -p ')} sample"
@@ -163,6 +169,7 @@ def test_the_gateway_starts_at_a_connection_and_ends_with_the_demo(demo, ending)
     eventually(lambda: not alive(pid), "the gateway outlived the demo")
 
 
+@pytest.mark.extended
 def test_a_demo_runs_without_the_gateways_extra(demo, monkeypatch):
     (demo.directory / "pygwire.py").write_text("raise ModuleNotFoundError('pygwire')")
     monkeypatch.syspath_prepend(demo.directory)
@@ -183,7 +190,7 @@ def test_a_demo_goes_on_if_its_gateway_fails(demo, monkeypatch):
 def test_a_port_in_use_and_a_directory_in_use_are_said_clearly(
     demo: Demo, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    demo.start()
+    demo.fork()
 
     def refuses(data: str, port: int, nodes: int = 1) -> str:
         options = ("--nodes", str(nodes), "--data", str(demo.directory / data), "--port", str(port))
@@ -236,7 +243,7 @@ def test_a_node_that_runs_and_never_answers_ends_the_demo_with_its_error(
 
 
 def test_keys_are_for_their_owner_only(demo: Demo) -> None:
-    demo.start()
+    demo.fork()
     key_file = demo.directory / "data" / "log-key.pem"
     keys = [key_file, *(demo.directory / "data" / "certificates").glob("*-key.pem")]
     assert [key.stat().st_mode & 0o777 for key in keys] == [0o600] * 3

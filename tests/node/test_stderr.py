@@ -119,13 +119,17 @@ def test_dropped_lines_are_reported_and_the_last_ones_written(ending: str, statu
     assert sum(dropped) + sum(each.startswith("flood") for each in events) == LINES
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("ending", "status"), ENDINGS)
 def test_an_exit_does_not_wait_for_a_stalled_reader(full_pipe: int, ending: str, status: int) -> None:
     with python("-c", FLOOD + ending, "1", stderr=full_pipe) as process:
         assert process.wait(TIMEOUT_S) == status
 
 
-@pytest.mark.parametrize("module", ["node.query.worker", "node.api.edge.canonical_process"])
+@pytest.mark.parametrize(
+    "module",
+    ["node.query.worker", pytest.param("node.api.edge.canonical_process", marks=pytest.mark.extended)],
+)
 def test_a_worker_that_crashes_does_not_wait_for_a_stalled_reader(full_pipe: int, module: str) -> None:
     program = f"import runpy, sys; sys.stdin = None; runpy.run_module({module!r}, None, '__main__', True)"
     with python("-c", program, str(1 << 32), stderr=full_pipe) as process:
@@ -142,6 +146,7 @@ def test_a_node_ignores_sighup(tmp_path: Path) -> None:
     assert json.loads(log.splitlines()[-1])["event"] == "stopped"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("command", "status"), [("serve", 0), ("fsck", -signal.SIGHUP)])
 def test_only_a_node_ignores_sighup_during_its_imports(command: str, status: int) -> None:
     with python("-c", HANGUP_DURING_IMPORTS, command, "--help", stderr=subprocess.DEVNULL) as process:

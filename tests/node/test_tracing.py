@@ -54,6 +54,7 @@ def test_a_stop_sends_the_last_spans_and_does_not_wait_for_a_stalled_collector(
             assert node.wait(tracing.LAST_SPANS_TIMEOUT_S + 10) == 0
 
 
+@pytest.mark.extended
 def test_an_unknown_propagator_is_a_wrong_setting(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("OTEL_PROPAGATORS", "unknown")
     create_log_key(tmp_path / "log-key.pem")

@@ -18,10 +18,13 @@ SOURCE = Path(__file__).with_name("go_reader") / "main.go"
 PACKAGES = Path("/usr/share/gocode")
 BLOCKS = 902
 
-pytestmark = pytest.mark.skipif(
-    shutil.which("go") is None or not (PACKAGES / "src/golang.org/x/mod/sumdb/tlog").is_dir(),
-    reason="needs Debian's golang-go and golang-golang-x-mod-dev",
-)
+pytestmark = [
+    pytest.mark.extended,
+    pytest.mark.skipif(
+        shutil.which("go") is None or not (PACKAGES / "src/golang.org/x/mod/sumdb/tlog").is_dir(),
+        reason="needs Debian's golang-go and golang-golang-x-mod-dev",
+    ),
+]
 
 
 @pytest.fixture(scope="module")

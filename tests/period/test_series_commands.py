@@ -69,6 +69,7 @@ def test_documents_after_a_period_s_end_are_verified_and_counted(log, periods, r
     assert f"{periods[0]} was reopened" in done.err
 
 
+@pytest.mark.extended
 def test_a_hold_with_the_longest_reason_is_copied(log, periods, run):
     run(f"hold create LOG events --series --reason {'x' * 986}")
     log.rotate(1)
@@ -137,6 +138,7 @@ def test_a_grant_reaches_later_periods_and_leaves_all(log, periods, run):
     assert json.loads(run("grant list --ledger LOG --series -o json").out) == []
 
 
+@pytest.mark.extended
 def test_a_grant_reaches_a_prepared_period(log, periods, run):
     prepared = log.client.create_ledger(f"{log.name}-2099-01-01")
     assert prepared.name in run("grant add ann reader --ledger LOG --series").out
@@ -148,6 +150,7 @@ def test_the_receipt_of_another_series_is_refused(periods, run):
     run("verify r.json --policy p.policy --ledger other", 6)
 
 
+@pytest.mark.extended
 def test_an_export_by_index_names_deleted_periods(log, run):
     first = log.rotate(1, keep_days=1)
     log.client.ledger(first).query("ALTER TABLE events ADD who TEXT")
@@ -161,6 +164,7 @@ def test_an_export_by_index_names_deleted_periods(log, run):
     assert (shown["deleted_periods"], shown["rows"]) == ([first], [{"_period": second, "who": "a"}])
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("proof", ["", "--cosigned"])
 def test_a_period_that_never_had_the_table_is_empty(log, run, proof):
     first = log.client.ledger(log.rotate(1))
@@ -217,6 +221,7 @@ def test_the_roles_of_a_series(run, tmp_path, monkeypatch):
         node.stop()
 
 
+@pytest.mark.extended
 def test_a_retention_as_long_as_the_deletion_can_be_reset(log, run):
     log.client.ledger(log.rotate(1, keep_days=2, delete_after_days=9)).set_retention("events", keep_days=9)
     log.calendar.skip()

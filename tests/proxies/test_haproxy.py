@@ -131,6 +131,7 @@ def replay(commits, acknowledged):
     return balances
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("kills", "payments_between"), [(2, 20), pytest.param(10, 100, marks=pytest.mark.slow)]
 )

@@ -201,7 +201,7 @@ async def test_gateway(table, monkeypatch, work, target):
 
 
 @pytest.mark.parametrize("path", ["whoami", "ledgers"])
-@pytest.mark.parametrize("response", ["403", "408"])
+@pytest.mark.parametrize("response", ["403", pytest.param("408", marks=pytest.mark.extended)])
 async def test_gateway_does_not_blame_a_login_for_a_proxys_refusal(table, path, response):
     with Proxy(table.endpoint) as proxy:
         gateway = Gateway(lambda token, _: Client(proxy.url, token=token, only_these=True))

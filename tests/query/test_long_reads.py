@@ -235,7 +235,9 @@ def test_shortcuts_change_no_answer_in_the_dialect_of_postgres(events, text):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(
+    "seed", [each if each == 0 else pytest.param(each, marks=pytest.mark.extended) for each in range(4)]
+)
 def test_shortcuts_change_no_answer_of_a_generated_query(tmp_path, seed):
     driver, dice = Driver(tmp_path / "store"), Random(seed)
     driver.create("a", "b")

@@ -117,7 +117,9 @@ def change(replica, dice):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize(
+    "seed", [each if each in (0, 3) else pytest.param(each, marks=pytest.mark.extended) for each in range(4)]
+)
 def test_indexes_show_the_past_as_a_scan_does(seed, monkeypatch):
     monkeypatch.setattr("node.query.table_reader.QUERY_FIRST_PAGE_ROWS", 2)
     if seed % 4 == 3:

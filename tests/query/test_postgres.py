@@ -11,8 +11,8 @@ from tests.required import lacking
 @pytest.mark.parametrize(
     "seeds",
     [
-        pytest.param(range(500), marks=[pytest.mark.system, pytest.mark.timeout(300)], id="quick"),
-        pytest.param(range(500, 1_500), marks=[pytest.mark.extended, pytest.mark.timeout(300)], id="more"),
+        pytest.param(range(200), marks=[pytest.mark.system, pytest.mark.timeout(300)], id="quick"),
+        pytest.param(range(200, 1_500), marks=[pytest.mark.extended, pytest.mark.timeout(300)], id="more"),
         pytest.param(range(1_500, 41_500), marks=[pytest.mark.slow, pytest.mark.timeout(1800)], id="long"),
     ],
 )

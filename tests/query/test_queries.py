@@ -91,7 +91,7 @@ def test_a_set_operation_is_ordered_by_its_columns_before_variables_around_it() 
     assert rows(f"SELECT VALUE ({query}) FROM t AS n", tables) == [7, 7]  # noqa: S608
 
 
-@pytest.mark.system
+@pytest.mark.extended
 def test_a_value_is_looked_up_among_many_and_not_compared_with_each() -> None:
     """It would take minutes."""
     tables = {"t": [{"x": n} for n in range(20_000)]}
@@ -208,7 +208,9 @@ def test_a_key_is_looked_up_where_its_name_belongs() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize(("operator", "count"), [("OR", 1), ("AND", 0)])
+@pytest.mark.parametrize(
+    ("operator", "count"), [("OR", 1), pytest.param("AND", 0, marks=pytest.mark.extended)]
+)
 def test_chains_of_conditions_may_be_long(operator: str, count: int) -> None:
     statement = f" {operator} ".join(["SELECT VALUE x FROM t WHERE x = 0", *["x = 1999"] * 2_000])
     assert len(rows(statement, {"t": [{"x": 1999}, {"x": "a"}]})) == count

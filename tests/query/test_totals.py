@@ -167,7 +167,10 @@ SEEDS = [10, pytest.param(300, marks=pytest.mark.slow)]
 
 @pytest.mark.system
 @pytest.mark.parametrize("seeds", SEEDS)
-@pytest.mark.parametrize(("codec_name", "strict"), [("json", False), ("json", True), ("ion", False)])
+@pytest.mark.parametrize(
+    ("codec_name", "strict"),
+    [("json", False), pytest.param("json", True, marks=pytest.mark.extended), ("ion", False)],
+)
 def test_totals_equal_those_of_a_scan(codec_name, strict, seeds):
     unread = 0
     for seed in range(seeds):
@@ -193,7 +196,10 @@ def test_totals_equal_those_of_a_scan(codec_name, strict, seeds):
 
 @pytest.mark.system
 @pytest.mark.parametrize("seeds", SEEDS)
-@pytest.mark.parametrize(("codec_name", "strict"), [("json", False), ("json", True), ("ion", False)])
+@pytest.mark.parametrize(
+    ("codec_name", "strict"),
+    [("json", False), pytest.param("json", True, marks=pytest.mark.extended), ("ion", False)],
+)
 def test_subtotals_equal_those_of_a_scan(codec_name, strict, seeds):
     unread = 0
     for seed in range(2 * seeds):

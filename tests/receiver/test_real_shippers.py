@@ -54,6 +54,7 @@ def audit_events(file):
     return counted(events)
 
 
+@pytest.mark.extended
 def test_the_audit_webhook_stores_the_events_of_the_audit_log_file(cluster, tmp_path):
     authority, tls, log = trustme.CA(), tmp_path / "receiver.pem", tmp_path / "audit.log"
     authority.cert_pem.write_to_path(tmp_path / "ca.pem")

@@ -59,6 +59,7 @@ def vector_event(number):
     }
 
 
+@pytest.mark.extended
 def test_vectors_full_batch_is_stored(receiver):
     count = VECTOR_BATCH_SIZE_BYTES // len(compact(vector_event(0)))
     events = [vector_event(number) for number in range(count)]

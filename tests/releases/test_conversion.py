@@ -144,7 +144,7 @@ def test_a_conversion_leaves_no_saved_tree_of_format_15(stopped, tmp_path):
     assert not rows_in(path, keys.SAVED_TREES)
 
 
-@pytest.mark.parametrize("fault", ["kill", "full-disk"])
+@pytest.mark.parametrize("fault", ["kill", pytest.param("full-disk", marks=pytest.mark.extended)])
 @pytest.mark.parametrize("action", ["upgrade", "downgrade"])
 def test_a_store_opens_after_an_interruption_at_any_write(action, fault, killed, tmp_path):
     tree, source = (None, killed.old) if action == "upgrade" else (tree_of(V0_8), killed.new)
@@ -187,7 +187,9 @@ def damage(data_dir, kind, how):
         engine.write(batch, sync=True)
 
 
-@pytest.mark.parametrize("how", DAMAGES)
+@pytest.mark.parametrize(
+    "how", [each if each == "flipped" else pytest.param(each, marks=pytest.mark.extended) for each in DAMAGES]
+)
 def test_a_damaged_map_is_not_converted(how, stopped, tmp_path):
     written = stopped.copy(tmp_path)
     damage(written.old, keys.OLD_BUCKETS, how)

@@ -15,8 +15,11 @@ SEEDS = (*range(8), 14, 15)
 
 @pytest.mark.timeout(300)
 @pytest.mark.system
-def test_each_difference_from_the_release_has_an_entry(tmp_path):
-    scripts = [*map(script_of, SEEDS)]
+@pytest.mark.parametrize(
+    "seeds", [SEEDS[-2:], pytest.param(SEEDS, marks=pytest.mark.extended)], ids=["quick", "more"]
+)
+def test_each_difference_from_the_release_has_an_entry(tmp_path, seeds):
+    scripts = [*map(script_of, seeds)]
     found = differences(scripts, *(outcomes_of(each, scripts, tmp_path) for each in (PREVIOUS, None)))
     assert any(each.unexplained([]) for each in found) or not EXPLAINING[PREVIOUS]
     lacking = [each for each in found if each.unexplained(EXPLAINING[PREVIOUS])]
@@ -24,7 +27,7 @@ def test_each_difference_from_the_release_has_an_entry(tmp_path):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.system
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, 8))])
 def test_the_order_of_a_primary_key_gives_the_outcomes_of_a_scan_in_0_7(tmp_path, seed):
     scripts = [keyed_script_of(name, seed) for name in keyed.KINDS]

@@ -48,6 +48,7 @@ def check_uncertain_files(url, capsys):
     assert uncertain(url, "files", capsys) == [("early", "a")]
 
 
+@pytest.mark.extended
 def test_an_upgrade_heals_a_moved_source_and_brings_back_no_superseded_file(tmp_path, capsys):
     gone, kept = b"the file of an erased document. ", b"the file of another document... "
     with cluster_of(RELEASE, tmp_path) as members:

@@ -11,7 +11,7 @@ from storage.check import fsck
 from storage.store import Store
 from tests.cluster.members import LEDGER, Members
 from tests.commands import stele, steled
-from tests.releases import RELEASES, unpack
+from tests.releases import FIRST, PREVIOUS, RELEASES, unpack
 from tests.releases.record import CARS, RECEIPTS, WRITES, write
 
 
@@ -53,6 +53,14 @@ def blocks(lines):
 
 
 @pytest.mark.system
+@pytest.mark.parametrize(
+    "old",
+    [
+        each if each in (FIRST, PREVIOUS) else pytest.param(each, marks=pytest.mark.extended)
+        for each in RELEASES
+    ],
+    indirect=True,
+)
 def test_a_cluster_opens_whole_and_verifies_under_its_policy(old):
     exported = blocks((old / "export.ndjson").read_bytes().splitlines())
     with Members(old).running() as members:
@@ -84,7 +92,10 @@ def test_a_cluster_opens_whole_and_verifies_under_its_policy(old):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.parametrize(
+    "release",
+    [each if each == PREVIOUS else pytest.param(each, marks=pytest.mark.extended) for each in RELEASES[1:]],
+)
 def test_a_backup_becomes_a_cluster(release, tmp_path):
     members = Members(unpack(release, tmp_path), ids=["n3"])
     assert stele("backup", "restore", tmp_path / "backups", tmp_path / "n3").code == 0

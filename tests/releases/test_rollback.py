@@ -23,7 +23,7 @@ from tests.releases import PREVIOUS, python, tree_of
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
 
-pytestmark = pytest.mark.system
+pytestmark = pytest.mark.extended
 
 INSTALLING = "installing a snapshot"
 OPEN = "import pathlib, sys; from storage.store import Store; Store.open(pathlib.Path(sys.argv[1]))"

@@ -16,7 +16,7 @@ from tests.background_work import until_built
 from tests.cluster.cluster import Cluster
 from tests.cluster.members import LEDGER, Members
 from tests.forks import environment_of
-from tests.releases import FIRST, PREVIOUS, RELEASES, V0_2, V0_3, V0_4, python, tree_of
+from tests.releases import FIRST, PREVIOUS, RELEASES, V0_3, V0_4, python, tree_of
 from tests.releases.record import PROGRAMS
 from tests.releases.writing import stored_writes, writing
 from tests.waiting import eventually
@@ -41,7 +41,7 @@ def cluster_of(release, folder):
     return members.running()
 
 
-@pytest.mark.parametrize("client", [None, PREVIOUS])
+@pytest.mark.parametrize("client", [pytest.param(None, marks=pytest.mark.extended), PREVIOUS])
 def test_a_program_works_with_both_clients(client, tmp_path):
     with cluster_of(None, tmp_path) as members:
         python(
@@ -179,10 +179,8 @@ def test_an_upgrade_under_writes_loses_and_doubles_nothing(tmp_path):
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize(
-    "release",
-    [pytest.param(each, marks=() if each == V0_2 else pytest.mark.extended) for each in RELEASES[:-1]],
-)
+@pytest.mark.extended
+@pytest.mark.parametrize("release", RELEASES[:-1])
 def test_an_earlier_cluster_stops_upgrades_and_starts(release, tmp_path):
     policy = tmp_path / "policy"
     with cluster_of(release, tmp_path) as members:

@@ -121,6 +121,7 @@ def test_the_store_agrees_with_the_model(seeds, tmp_path):
     assert [(name, kind) for name, kinds in reached.items() for kind in kinds if not counts[name, kind]] == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seeds", [range(2), pytest.param(range(2, 50), marks=pytest.mark.slow)])
 def test_provable_indexes_agree_with_the_model(seeds, tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", BUILD_DOCUMENTS)

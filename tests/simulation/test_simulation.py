@@ -81,6 +81,7 @@ def transcript_hash(seed: int) -> str:
     return hashlib.sha256("\n".join(lines).encode()).hexdigest()
 
 
+@pytest.mark.extended
 def test_a_seed_is_a_history_whatever_the_hash_seed() -> None:
     seed = 3
     found = {transcript_hash(seed), transcript_hash(seed)}

@@ -83,8 +83,8 @@ def pause(monkeypatch):
     "migration",
     [
         "ALTER TABLE c ADD w int; ALTER TABLE a ADD w int",
-        "ALTER TABLE b ADD w int",
-        "CREATE INDEX CONCURRENTLY ON t (v)",
+        pytest.param("ALTER TABLE b ADD w int", marks=pytest.mark.extended),
+        pytest.param("CREATE INDEX CONCURRENTLY ON t (v)", marks=pytest.mark.extended),
     ],
 )
 def test_a_migration_does_not_wait_for_a_copy(mirror, pause, migration):
@@ -140,6 +140,7 @@ def test_a_locked_table_delays_no_other(mirror):
             source.until(lambda: "locked" in mirror.published, "its turn")
 
 
+@pytest.mark.extended
 def test_an_idle_source_sends_few_statements_for_many_tables(mirror):
     mirror.sql("".join(f"CREATE TABLE t{number} (id int PRIMARY KEY);" for number in range(60)))
     mirror.follow("--table", "public.*")

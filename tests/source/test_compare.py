@@ -81,7 +81,10 @@ def test_hidden_changes_are_named_and_erased_rows_are_not(ledger, postgres):
     assert compared(ledger, postgres) == {("extra", "2"), ("missing", "4")}
 
 
-@pytest.mark.parametrize("change", ["ALTER v TYPE int USING v * 100", "ADD w int DEFAULT 5"])
+@pytest.mark.parametrize(
+    "change",
+    ["ALTER v TYPE int USING v * 100", pytest.param("ADD w int DEFAULT 5", marks=pytest.mark.extended)],
+)
 def test_a_migration_is_no_difference_before_or_after_its_reconcile(ledger, postgres, change):
     postgres.sql(f"ALTER TABLE t {change}")
     result = stele("source", "compare", ledger.name, postgres.dsn, "--wait-s", 0, "-o", "json")

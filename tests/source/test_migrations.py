@@ -13,8 +13,9 @@ def check(seeds):
 
 @pytest.mark.timeout(300)
 @pytest.mark.system
-def test_a_few_seeds():
-    check(range(4))
+@pytest.mark.parametrize("seeds", [range(1), pytest.param(range(1, 4), marks=pytest.mark.extended)])
+def test_a_few_seeds(seeds):
+    check(seeds)
 
 
 @pytest.mark.slow

@@ -75,7 +75,11 @@ def undone_by_a_restore(postgres):
     postgres.start()
 
 
-@pytest.mark.parametrize("is_idle", [False, True], ids=["another transaction follows", "none follows"])
+@pytest.mark.parametrize(
+    "is_idle",
+    [pytest.param(False, marks=pytest.mark.extended), True],
+    ids=["another transaction follows", "none follows"],
+)
 def test_a_database_that_was_restored_from_its_files_is_a_gap(ledger, postgres, is_idle):
     with undone_by_a_restore(postgres):
         postgres.sql("UPDATE t SET v = 'lost' WHERE id = 1")

@@ -168,6 +168,7 @@ def test_types_that_only_mirrors_have_compare_as_in_postgresql(mirror):
         assert found.fetchall() == [(4,)]
 
 
+@pytest.mark.extended
 def test_a_reconcile_gives_a_time_its_type_and_keeps_its_history(mirror):
     mirror.database.sql("CREATE TABLE t (id int PRIMARY KEY, v time); INSERT INTO t VALUES (1, '9:00')")
     mirror.follow(releases.tree_of(releases.V0_4))
@@ -244,6 +245,7 @@ def test_types_follow_the_columns_and_the_past_keeps_its_own(mirror):
         mirror.ledger.create_table("u", ["a STRING MIRRORS '*/ 1 /*'"])
 
 
+@pytest.mark.extended
 def test_tables_of_the_first_map_keep_their_forms_and_warn(mirror):
     old = releases.tree_of(releases.V0_3)
     mirror.database.sql(typed_queries.TYPES)

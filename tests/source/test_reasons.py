@@ -35,7 +35,13 @@ MIGRATIONS = [
 ]
 
 
-@pytest.mark.parametrize("migration", MIGRATIONS)
+@pytest.mark.parametrize(
+    "migration",
+    [
+        each if each in MIGRATIONS[:3] else pytest.param(each, marks=pytest.mark.extended)
+        for each in MIGRATIONS
+    ],
+)
 def test_a_migration_explains_itself_and_nothing_else(mirror, migration):
     mirror.sql(RICH)
     mirror.follow("--table", "r")
@@ -75,6 +81,7 @@ def test_a_partition_that_was_written_and_emptied_unseen_is_reconciled(mirror):
         assert mirror.rows("r").keys() == {"1", "2", "11"}
 
 
+@pytest.mark.extended
 def test_a_change_that_touches_no_row_needs_no_reconcile(mirror):
     mirror.follow("--table", "t")
     mirror.sql("ALTER TABLE t ALTER v SET STATISTICS 200, ALTER v SET NOT NULL; CREATE INDEX ON t (v)")
@@ -92,14 +99,23 @@ def test_a_change_that_touches_no_row_needs_no_reconcile(mirror):
         "ALTER PUBLICATION {0} DROP TABLE t; {1}; ALTER PUBLICATION {0} ADD TABLE t",
         "ALTER PUBLICATION {0} SET (publish = 'insert'); {1}; "
         "ALTER PUBLICATION {0} SET (publish = 'insert, update, delete, truncate')",
-        "ALTER PUBLICATION {0} SET (publish = 'insert'); {1};"
-        "ALTER PUBLICATION {0} OWNER TO pg_database_owner;"
-        "ALTER PUBLICATION {0} SET (publish = 'insert, update, delete, truncate')",
-        "ALTER PUBLICATION {0} RENAME TO other; {1}; ALTER PUBLICATION other RENAME TO {0}",
-        "ALTER PUBLICATION {0} RENAME TO other; {1}; ALTER PUBLICATION other RENAME TO {0};"
-        "ALTER PUBLICATION {0} OWNER TO pg_database_owner",
+        pytest.param(
+            "ALTER PUBLICATION {0} SET (publish = 'insert'); {1};"
+            "ALTER PUBLICATION {0} OWNER TO pg_database_owner;"
+            "ALTER PUBLICATION {0} SET (publish = 'insert, update, delete, truncate')",
+            marks=pytest.mark.extended,
+        ),
+        pytest.param(
+            "ALTER PUBLICATION {0} RENAME TO other; {1}; ALTER PUBLICATION other RENAME TO {0}",
+            marks=pytest.mark.extended,
+        ),
+        pytest.param(
+            "ALTER PUBLICATION {0} RENAME TO other; {1}; ALTER PUBLICATION other RENAME TO {0};"
+            "ALTER PUBLICATION {0} OWNER TO pg_database_owner",
+            marks=pytest.mark.extended,
+        ),
         "DROP PUBLICATION {0}; {1}",
-        "ALTER PUBLICATION {0} DROP TABLE t; {1}",
+        pytest.param("ALTER PUBLICATION {0} DROP TABLE t; {1}", marks=pytest.mark.extended),
     ],
 )
 def test_a_change_that_the_publication_hid_is_a_gap(mirror, hiding):
@@ -159,7 +175,11 @@ def test_a_running_source_marks_them_before_its_next_look_at_the_catalogue(mirro
 
 @pytest.mark.parametrize(
     ("stated", "recorded"),
-    [(None, None), ("infinity", None), ("2020-02-03 04:05+00", "2020-02-03T04:05:00.000000Z")],
+    [
+        pytest.param(None, None, marks=pytest.mark.extended),
+        pytest.param("infinity", None, marks=pytest.mark.extended),
+        ("2020-02-03 04:05+00", "2020-02-03T04:05:00.000000Z"),
+    ],
 )
 def test_the_time_of_a_replication_origin_is_marked(mirror, stated, recorded):
     mirror.follow("--table", "t")
@@ -202,6 +222,7 @@ def test_a_value_stays_erased_through_a_new_key_and_migrations(mirror):
     assert mirror.rows()["7"] == {"id": 7, "v": 1, "n": None, "b": None, "_postgres": {"b": {"erased": True}}}
 
 
+@pytest.mark.extended
 def test_a_reconcile_reads_only_its_table(mirror, monkeypatch):
     mirror.follow("--table", "t")
     monkeypatch.delattr("stele.client.Ledger.export")
@@ -257,6 +278,7 @@ def test_a_table_without_an_identity_does_not_excuse_its_absence_from_the_public
     assert mirror.run("postgres", "--once").code == 9
 
 
+@pytest.mark.extended
 def test_the_rows_of_a_partition_that_was_away_count_as_resumed(mirror):
     mirror.sql(RICH)
     mirror.follow("--table", "r")

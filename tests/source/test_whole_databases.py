@@ -63,6 +63,7 @@ def test_an_unreadable_table_is_streamed_and_waits_for_its_reconcile(mirror):
     assert mirror.compare()["rows"] == 5
 
 
+@pytest.mark.extended
 def test_the_advice_for_a_unique_column_makes_a_table_followed(mirror):
     mirror.sql(
         "CREATE TABLE u (maybe text UNIQUE, code text NOT NULL UNIQUE); INSERT INTO u VALUES (NULL, 'a')"
@@ -72,6 +73,7 @@ def test_the_advice_for_a_unique_column_makes_a_table_followed(mirror):
     assert mirror.rows("u").keys() == {"a"}
 
 
+@pytest.mark.extended
 def test_a_name_that_is_not_a_table_is_refused(mirror):
     mirror.sql(
         "CREATE VIEW v AS SELECT 1; CREATE TABLE p (id int) PARTITION BY LIST (id);"
@@ -159,6 +161,7 @@ def test_an_erased_row_of_an_insert_only_table_is_not_restored(mirror):
     assert ([*mirror.rows("log").values()], mirror.compare()["differences"]) == ([{"v": 2, "n": 5}], [])
 
 
+@pytest.mark.extended
 def test_a_running_source_gets_an_insert_only_table_under_load(mirror):
     mirror.sql("CREATE TABLE log (v int)")
     mirror.follow("--table", "t")
@@ -175,6 +178,7 @@ def test_a_running_source_gets_an_insert_only_table_under_load(mirror):
     assert values(mirror) == [*range(1, 40)]
 
 
+@pytest.mark.extended
 def test_a_prefix_excludes_tables_only_while_they_have_it(mirror):
     options = "--table", "public.*", "--exclude-table", "tmp_*"
     mirror.sql("CREATE TABLE tmp_u (id int PRIMARY KEY); CREATE TABLE tmp_gone (id int PRIMARY KEY)")
@@ -199,6 +203,7 @@ def test_a_migration_of_an_insert_only_table_neither_hides_an_update_nor_stops_t
     assert mirror.rows("log").keys() == keys
 
 
+@pytest.mark.extended
 def test_compare_does_not_wait_in_vain_for_a_change_that_the_source_skips(mirror, monkeypatch):
     monkeypatch.setattr("stele.source.stream.IDLE_INTERVAL_MIN_S", 0.1)
     mirror.sql("CREATE TABLE u (id int PRIMARY KEY)")

@@ -140,7 +140,7 @@ def test_all_versions_leave_all_kinds_of_indexes_and_other_files_stay(driver, ve
     assert before & index_files(driver)
 
 
-@pytest.mark.parametrize("version", [0, 5])
+@pytest.mark.parametrize("version", [pytest.param(0, marks=pytest.mark.extended), 5])
 def test_one_version_leaves_the_files(driver, versions, version):
     committed(driver.one(erase(driver, "3", (version,))))
     complete(driver)
@@ -225,7 +225,10 @@ def test_many_erasures_are_summarized_and_all_are_completed(driver, versions, mo
     assert driver.store.clearing.pending() == []
 
 
-@pytest.mark.parametrize("order", ["37b", "b73", "7b3"])
+@pytest.mark.parametrize(
+    "order",
+    [pytest.param("37b", marks=pytest.mark.extended), "b73", pytest.param("7b3", marks=pytest.mark.extended)],
+)
 def test_a_summary_covers_the_revisions_of_each_document(driver, monkeypatch, order):
     """Nearby ranges are merged, so a search of these small files would prove little."""
     monkeypatch.setattr(limits, "ERASURES_APART_MAX", len(order))
@@ -317,6 +320,7 @@ def test_the_large_files_of_an_earlier_release_are_cleared(tmp_path, monkeypatch
     assert fsck.check(tmp_path).findings == []
 
 
+@pytest.mark.extended
 def test_the_cost_of_an_erasure_does_not_grow_with_the_table(tmp_path, monkeypatch):
     shrink_files(monkeypatch)
     monkeypatch.setattr(limits, "INDEX_CHANGES_KEPT", 500)

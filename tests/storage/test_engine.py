@@ -291,7 +291,9 @@ def test_the_compactions_of_distant_ranges_begin_together(layered, monkeypatch):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize(
+    "seed", [each if each == 0 else pytest.param(each, marks=pytest.mark.extended) for each in range(3)]
+)
 def test_many_ranges_lose_their_deleted_rows_while_others_are_written(layered, tmp_path, seed):
     rng = random.Random(seed)
     prefixes = [b"%03d" % n for n in range(rng.randrange(20), 400, 20)]

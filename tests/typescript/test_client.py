@@ -181,6 +181,7 @@ def test_an_old_policy_follows_new_keys_and_remembers_them(application):
         assert evaluate(application, script) == "true\n"
 
 
+@pytest.mark.extended
 def test_examples_and_generated_types_compile_and_the_examples_run(application):
     """A comment after `console.log` is a line that the example prints."""
     pages = {"manual": ROOT / "docs/develop/typescript.md", "readme": SOURCE / "README.md"}

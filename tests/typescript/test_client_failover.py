@@ -47,7 +47,7 @@ async def in_chromium(site, members, leader, settings):
         return await page.evaluate(script, settings)
 
 
-@pytest.mark.parametrize("runtime", [in_nodejs, in_chromium])
+@pytest.mark.parametrize("runtime", [in_nodejs, pytest.param(in_chromium, marks=pytest.mark.extended)])
 def test_transfers_go_through_a_leader_kill(runtime, site, tmp_path):
     policy, receipt = tmp_path / "trust.policy", tmp_path / "receipt.json"
     with Members(tmp_path, cors_origins=[site]).running() as members:
@@ -103,6 +103,7 @@ async def test_an_update_that_the_browser_resends_adds_once(site, tmp_path):
     assert len(updates) > 1
 
 
+@pytest.mark.extended
 async def test_a_browser_batches_concurrent_writes(site, tmp_path):
     script = """async (url) => {
         const ledger = new (await import("stele-ledger")).Client(url).ledger("bank");

@@ -17,7 +17,7 @@ REPLAYS = re.compile(
 SLOW_FOLDERS = ["cli", "client", "journal", "node", "period", "releases", "storage"]
 
 
-@pytest.mark.system
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "folder",
     [

@@ -336,9 +336,7 @@ ROWS = {
         creates=True,
         is_quick=True,
     ),
-    "download": Row(
-        "stele attachment get", "{name} t k source -o scan", download, advance=attach, is_quick=True
-    ),
+    "download": Row("stele attachment get", "{name} t k source -o scan", download, advance=attach),
     "file-receipt": Row("stele attachment receipt", "{name} t k source -o file", receipt, advance=attach),
     "upload": Row("stele attachment put", "{name} t 1 {home}/source", upload, advance=scan),
     "erasure-list": Row("stele erasure export", "{name} --list-file file", erasure_list, advance=erase),
@@ -376,9 +374,7 @@ ROWS = {
     ),
     "delta": Row("stele sink delta", "{name} . --once", lake),
     "delta-bucket": Row("stele sink delta", "{name} s3://bucket --once", lake, (bucket,)),
-    "webhook": Row(
-        "stele sink webhook", f"{{name}} {{url}} {POSITION}", delivered, (webhook,), is_quick=True
-    ),
+    "webhook": Row("stele sink webhook", f"{{name}} {{url}} {POSITION}", delivered, (webhook,)),
     "kafka": Row(
         "stele sink kafka", f"{{name}} events --brokers {{brokers}} {POSITION}", delivered, (kafka,)
     ),

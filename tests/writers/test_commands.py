@@ -105,7 +105,7 @@ def test_overlapped_by_a_run_that_is_killed(new_site):
         site.judge(first.finish())
 
 
-@each_row()
+@each_row("download", "webhook")
 def test_killed_and_repeated(new_site):
     site = new_site()
     for run in held_runs(site):

@@ -19,7 +19,7 @@ BINDING = {
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.system
+@pytest.mark.extended
 def test_kubernetes_signs_in_a_service_account(tmp_path):
     with control_plane(tmp_path, "--authorization-mode=RBAC") as api:
         assert api.ask("POST", "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", BINDING) == 201

@@ -29,12 +29,12 @@ def put_of(key: str, text: str) -> str:
 @pytest.mark.parametrize(
     ("kind", "value"),
     [
-        ("transaction", "[]"),
+        pytest.param("transaction", "[]", marks=pytest.mark.extended),
         ("transaction", "5e-324"),
-        ("transaction", "6.62607015e-34"),
-        ("transaction", "[47.37174,8.54226]"),
-        ("transaction", '"\\u0001"'),
-        ("document", "5e-324"),
+        pytest.param("transaction", "6.62607015e-34", marks=pytest.mark.extended),
+        pytest.param("transaction", "[47.37174,8.54226]", marks=pytest.mark.extended),
+        pytest.param("transaction", '"\\u0001"', marks=pytest.mark.extended),
+        pytest.param("document", "5e-324", marks=pytest.mark.extended),
         ("bulk", "5e-324"),
     ],
 )

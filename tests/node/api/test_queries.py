@@ -101,6 +101,7 @@ def test_rows_and_memory_are_limited(node: ServedNode, monkeypatch: pytest.Monke
     assert ask(node, "SELECT 1").json["rows"] == [{"_1": 1}]
 
 
+@pytest.mark.extended
 def test_a_timeout_names_the_index_that_is_missing(node: ServedNode, running: list[Any]) -> None:
     statement = "SELECT (SELECT COUNT(*) FROM cars AS b WHERE b.n < a.n) AS n FROM cars AS a"
     with ThreadPoolExecutor(1) as client:
@@ -185,6 +186,7 @@ def test_a_query_ends_when_its_client_leaves(node: ServedNode) -> None:
     node.until_idle()
 
 
+@pytest.mark.extended
 def test_queries_that_compute_for_long_make_way_for_others(
     node: ServedNode, running: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -220,6 +222,7 @@ def test_an_idle_process_that_was_killed_is_replaced(node: ServedNode) -> None:
     assert ask(node, "SELECT 1").status == 200
 
 
+@pytest.mark.extended
 def test_a_stream_outlasts_the_timeout_while_it_is_read_until_its_time_is_over(node, monkeypatch):
     # The node's clock also counts real time, so the limits are far longer than a test may take.
     monkeypatch.setattr(limits, "QUERY_TIMEOUT_S", 100 * limits.QUERY_TIMEOUT_S)
@@ -239,6 +242,7 @@ def test_a_stream_outlasts_the_timeout_while_it_is_read_until_its_time_is_over(n
             collections.deque(rows, maxlen=0)
 
 
+@pytest.mark.extended
 def test_slow_readers_make_way_for_others(node: ServedNode, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("QUERY_TIMEOUT_S", "QUERY_SLOT_TIMEOUT_S"):
         monkeypatch.setattr(limits, name, 300.0)

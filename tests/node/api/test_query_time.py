@@ -201,8 +201,8 @@ def test_strict_limits_and_the_progress_of_a_sender_who_may_not_read(tmp_path, m
     ("options", "setting", "timeout_s"),
     [
         ("", "SET statement_timeout = 0; RESET statement_timeout", 30),
-        ("", "SET statement_timeout = 0", LONGEST_S),
-        ("-c statement_timeout=1d", "RESET ALL", LONGEST_S),
+        pytest.param("", "SET statement_timeout = 0", LONGEST_S, marks=pytest.mark.extended),
+        pytest.param("-c statement_timeout=1d", "RESET ALL", LONGEST_S, marks=pytest.mark.extended),
     ],
 )
 def test_statement_timeout_asks_for_time(node, gateway, running, options, setting, timeout_s):
@@ -229,7 +229,7 @@ def test_a_query_ends_with_the_gateways_client(gateway, running, begin, cancels)
     assert not running[0].deadline.expired()
 
 
-@pytest.mark.system
+@pytest.mark.extended
 def test_the_shell_shows_progress_until_ctrl_c(node, running, tmp_path):
     with Terminal("shell", "shop", STELE_ENDPOINTS=node.url, STELE_STATE_DIR=str(tmp_path)) as terminal:
         terminal.until_line("shop>")
@@ -241,7 +241,7 @@ def test_the_shell_shows_progress_until_ctrl_c(node, running, tmp_path):
         terminal.until_line("shop>")
 
 
-@pytest.mark.system
+@pytest.mark.extended
 def test_the_command_shows_no_progress_in_a_pipe(node):
     result = run_stele("query", "shop", ENDLESS, "--query-timeout-s", "1.3", STELE_ENDPOINTS=node.url)
     assert "longer than 1.3 s" in result.err

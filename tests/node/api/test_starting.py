@@ -112,6 +112,7 @@ def test_a_port_in_use_ends_with_1_because_that_may_pass(tmp_path: Path) -> None
     assert process.returncode == 1, said
 
 
+@pytest.mark.extended
 def test_a_conversion_of_data_is_reported_to_systemd_and_in_the_log(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -144,6 +145,7 @@ def test_a_low_soft_limit_of_open_files_is_raised(tmp_path: Path) -> None:
             each.close()
 
 
+@pytest.mark.extended
 def test_a_hard_limit_that_is_too_low_is_a_wrong_setting(tmp_path: Path) -> None:
     with starting(tmp_path, files=(256, 256)) as (process, _):
         _, said = process.communicate(timeout=STARTED_WITHIN_S)

@@ -28,7 +28,7 @@ from storage.index.provable import StoredTree
 from storage.store import Store
 from tests.commands import stele
 from tests.node.served import ServedNode
-from tests.releases import RELEASES, unpack
+from tests.releases import PREVIOUS, RELEASES, unpack
 
 pytestmark = pytest.mark.system
 
@@ -159,7 +159,10 @@ def test_an_encrypted_backup_needs_its_identity(made, check, tmp_path):
     assert check(made / "encrypted", made / "policy")[0] == 2
 
 
-@pytest.mark.parametrize("release", RELEASES[1:])
+@pytest.mark.parametrize(
+    "release",
+    [each if each == PREVIOUS else pytest.param(each, marks=pytest.mark.extended) for each in RELEASES[1:]],
+)
 def test_backups_of_releases_pass_under_their_own_policy_only(release, made, check, tmp_path):
     old = unpack(release, tmp_path)
     assert check(old / "backups", old / "policy")[0] == 0
@@ -187,7 +190,7 @@ def test_a_wrong_row_in_intact_files_fails(made, check, tmp_path, kind):
     assert (code, report["fsck"]["sound"]) == (1, False)
 
 
-@pytest.mark.parametrize("kinds", [b"Q", b"KQ"])
+@pytest.mark.parametrize("kinds", [pytest.param(b"Q", marks=pytest.mark.extended), b"KQ"])
 def test_a_ledger_without_the_signatures_fails(made, check, tmp_path, kinds):
     def strip(data):
         with closing(Store.open(data)) as store:
@@ -217,6 +220,7 @@ def test_a_signed_but_wrong_index_root_fails(check, tmp_path, is_newest):
     assert "by_account" in json.dumps(report)
 
 
+@pytest.mark.extended
 def test_policies_across_a_rotation_and_a_recovery(check, tmp_path):
     first, rotated, recovered = (tmp_path / each for each in ("policy", "rotated", "recovered"))
     with served(tmp_path, seal_interval_s=0.05) as (node, client, run):
@@ -249,6 +253,7 @@ def test_policies_across_a_rotation_and_a_recovery(check, tmp_path):
     assert (code, ledgers["bank"]["unsigned_blocks"], ledgers["bank"]["note"]) == (0, 0, None)
 
 
+@pytest.mark.extended
 def test_imported_and_moved_ledgers_pass(check, tmp_path):
     source, target = tmp_path / "source", tmp_path / "target"
     for each in (source, target):
@@ -292,7 +297,7 @@ main.main()
 """
 
 
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.parametrize("number", [pytest.param(signal.SIGINT, marks=pytest.mark.extended), signal.SIGTERM])
 def test_a_signal_leaves_nothing_behind(made, temp, number):
     arguments = ["check-backup", made / "backups", "--policy", made / "policy", "--temp-dir", temp]
     restore_sigint = "import signal; signal.signal(signal.SIGINT, signal.default_int_handler)"

@@ -1,4 +1,7 @@
-"""A real browser for tests: Debian's Chromium, driven by Playwright."""
+"""A real browser for tests: Debian's Chromium, driven by Playwright.
+
+It is the build without a user interface, which needs half the processor time for a page.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +33,9 @@ async def started_browser() -> AsyncIterator[Browser]:
     # Imported here, because it would take each worker of a test run a second.
     from playwright.async_api import async_playwright
 
-    program = shutil.which("chromium")
+    program = shutil.which("chromium-headless-shell")
     if program is None:
-        pytest.skip("needs Chromium: apt-get install chromium")
+        pytest.skip("needs Chromium: apt-get install chromium-headless-shell")
     async with async_playwright() as playwright:
         # Chromium does not start as root with its sandbox.
         browser = await playwright.chromium.launch(

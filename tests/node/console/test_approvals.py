@@ -88,6 +88,7 @@ def request(node: ServedNode, **wanted: Any) -> str:
     return f"{APPROVALS}/{made.json['id']}"
 
 
+@pytest.mark.extended
 async def test_a_passkey_becomes_a_verifier_key(browser: Browser, node: ServedNode) -> None:
     async with person(browser, node) as watched:
         key = SignerKey.parse(await make_passkey(watched, "ada@example.com"))
@@ -229,6 +230,7 @@ async def test_nothing_that_is_signed_is_out_of_sight(
     assert hidden == [[0, 0], [0, 0]]
 
 
+@pytest.mark.extended
 async def test_an_approver_refuses(node: ServedNode, approvers: tuple[Watched, Watched]) -> None:
     path = request(node, op="erase", key=ODD_KEY, versions=[0], reason="asked for")
     ada, _ = approvers
@@ -255,6 +257,7 @@ async def test_enter_in_the_reason_refuses(node: ServedNode, approvers: tuple[Wa
     assert "Not carried out" in await ben.page.inner_text("h1")
 
 
+@pytest.mark.extended
 async def test_erasures_and_new_rules_are_approved(
     node: ServedNode, approvers: tuple[Watched, Watched]
 ) -> None:

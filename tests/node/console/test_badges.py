@@ -138,13 +138,24 @@ async def refused_download(page, within):
     await page.wait_for_selector(f"{within} [role=status]:has-text('Not downloaded')")
 
 
-@pytest.mark.parametrize("change", ["write", "delete", "erase", "drop", "empty", "replace"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        "write",
+        pytest.param("delete", marks=pytest.mark.extended),
+        "erase",
+        pytest.param("drop", marks=pytest.mark.extended),
+        pytest.param("empty", marks=pytest.mark.extended),
+        pytest.param("replace", marks=pytest.mark.extended),
+    ],
+)
 async def test_a_change_before_the_proof_is_changed(watched, table, change):
     await open_before(watched, table.document, getattr(table, change))
     assert await states(watched) == ["stale", "proved" if change == "drop" else "stale"]
     assert "the newest" not in await watched.page.inner_text(f"{CONTENT} .facts")
 
 
+@pytest.mark.extended
 async def test_a_missing_document_that_appears_is_changed(watched, table):
     await open_before(watched, f"{table.path}/documents/new", lambda: table.write("new"))
     assert await states(watched) == ["stale"]
@@ -176,6 +187,7 @@ async def test_rows_are_checked_again_at_intervals_and_say_when(watched, table):
     assert f" {after}:" in await page.inner_text(".badge[open] ul")
 
 
+@pytest.mark.extended
 async def test_contents_are_read_again_only_after_a_write(watched, table):
     page, reads = watched.page, []
 
@@ -276,7 +288,7 @@ async def test_a_block_is_changed_only_by_a_proved_erasure(watched, table):
     assert await states(watched) == ["stale"]
 
 
-@pytest.mark.parametrize("change", ["write", "erase"])
+@pytest.mark.parametrize("change", [pytest.param("write", marks=pytest.mark.extended), "erase"])
 async def test_no_receipt_differs_from_its_page(watched, table, change):
     await watched.open(table.document)
     assert await states(watched) == ["proved", "proved"]
@@ -310,7 +322,15 @@ async def test_a_failed_check_is_neither_proved_nor_wrong(watched, table):
     assert await rechecked(watched) == ["proved", "proved"]
 
 
-@pytest.mark.parametrize("change", ["write", "erase", "drop", "empty"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        "write",
+        pytest.param("erase", marks=pytest.mark.extended),
+        pytest.param("drop", marks=pytest.mark.extended),
+        pytest.param("empty", marks=pytest.mark.extended),
+    ],
+)
 async def test_a_changed_result_is_changed_and_keeps_its_rows(watched, table, change):
     page = watched.page
     table.index()
@@ -336,6 +356,7 @@ async def test_a_cosigned_answer_of_the_past_stays_until_an_erasure(watched, tab
     assert await states(watched, "#cosigned") == ["stale"]
 
 
+@pytest.mark.extended
 async def test_a_result_names_its_block_and_whether_it_wrote(watched, table):
     for statement, said in (
         ("SELECT n FROM {}", "as of block"),
@@ -356,6 +377,7 @@ async def test_rows_that_the_reader_has_not_seen_are_not_downloaded(watched, tab
     assert await watched.page.locator("#result td").all_text_contents() == ["2"]
 
 
+@pytest.mark.extended
 async def test_a_hidden_tab_makes_no_requests(watched, table):
     page = watched.page
     for path in (table.document, "/console/cluster"):
@@ -377,6 +399,7 @@ async def test_a_hidden_tab_makes_no_requests(watched, table):
         await page.clock.resume()
 
 
+@pytest.mark.extended
 async def test_fresh_figures_keep_the_focus_and_name_a_lost_connection(watched, table):
     page = watched.page
     await watched.open("/console/cluster")

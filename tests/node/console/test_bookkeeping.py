@@ -114,7 +114,10 @@ async def test_declared_fields_are_proved_columns(watched, node):
     assert watched.complaints == []
 
 
-@pytest.mark.parametrize(("old", "new"), [(">-555.50<", ">555.50<"), (">due</span>", ">paid</span>")])
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [(">-555.50<", ">555.50<"), pytest.param(">due</span>", ">paid</span>", marks=pytest.mark.extended)],
+)
 async def test_an_altered_cell_or_heading_turns_the_badge_red(watched, old, new):
     async def alter(route):
         response = await route.fetch()
@@ -141,6 +144,7 @@ async def test_a_time_shows_the_columns_and_references_of_that_time(watched, nod
         await watched.page.go_back()
 
 
+@pytest.mark.extended
 async def test_a_wrong_date_is_explained_beside_the_form(watched):
     for typed, said in (
         (MARKUP, repr(MARKUP)),
@@ -155,6 +159,7 @@ async def test_a_wrong_date_is_explained_beside_the_form(watched):
         assert await watched.page.get_by_label("As of").input_value() == typed
 
 
+@pytest.mark.extended
 async def test_blocks_name_erasures_and_fold_system_rows(watched, node):
     for path in (f"{LEDGER}/blocks", f"{LEDGER}/blocks/{node.first['seq']}"):
         await watched.open(path)
@@ -166,6 +171,7 @@ async def test_blocks_name_erasures_and_fold_system_rows(watched, node):
     assert await texts(watched, "tr:has(.erasure) .keys span") == ["invoice/i2"]
 
 
+@pytest.mark.extended
 async def test_a_clerk_lands_on_ledgers_and_gets_only_links_that_open(watched, node):
     page = watched.page
     await watched.open("/console")
@@ -187,6 +193,7 @@ async def test_a_clerk_lands_on_ledgers_and_gets_only_links_that_open(watched, n
     assert (listed.status, b"3650" in listed.body, b"1 hold" in listed.body) == (200, False, False)
 
 
+@pytest.mark.extended
 async def test_the_pages_fit_a_phone(watched):
     await watched.page.set_viewport_size({"width": 390, "height": 800})
     for path in ("/console/ledgers", LEDGER, INVOICES, f"{LEDGER}/blocks"):

@@ -86,6 +86,7 @@ async def test_a_person_with_many_groups_signs_in_and_out(node, provider, monkey
         await page.wait_for_url(node.url + "/console")
 
 
+@pytest.mark.extended
 async def test_a_statement_survives_the_end_of_the_session(node, provider, monkeypatch):
     editor, people = node.url + "/console/ledgers/shop/query", node.node.services.people
     statement = "SELECT *\nFROM cars WHERE a = ?"

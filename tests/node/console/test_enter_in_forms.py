@@ -23,7 +23,7 @@ from tests.node.guarded import Guarded
 if TYPE_CHECKING:
     from playwright.async_api import Locator
 
-pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
+pytestmark = [pytest.mark.extended, pytest.mark.timeout(300)]
 
 LEDGER = "audit-2026-01"
 KEY = "2026-01-05T10:00:00.000000Z"

@@ -176,7 +176,7 @@ def matches(value, comparison, least, greatest):
 
 
 @pytest.mark.parametrize("seed", [0, *(pytest.param(each, marks=pytest.mark.slow) for each in range(1, 12))])
-@pytest.mark.parametrize("table", ["declared", "plain"])
+@pytest.mark.parametrize("table", ["declared", pytest.param("plain", marks=pytest.mark.extended)])
 def test_rows_total_and_file_equal_those_of_a_model(node, monkeypatch, table, seed):
     monkeypatch.setattr("node.limits.CONSOLE_PAGE_ROWS", 16)
     monkeypatch.setattr("node.console.table_csv.CONSOLE_CSV_PART_KEYS", 20)

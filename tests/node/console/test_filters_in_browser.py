@@ -55,10 +55,16 @@ async def apply(watched, field, comparison, value, sort=""):
     ("form", "keys", "total", "read_as"),
     [
         (("paid_at", "at most", "2026-03-31"), ["p1", "p2"], "1999.5", "end of 31 March 2026, UTC"),
-        (("paid_at", "", "2026-03-31"), ["p2"], "1000.5", "31 March 2026, UTC"),
-        (("note", "is not", "void"), ["p2", "p3"], "21000.5", "void"),
-        (("amount", "at least", "1000,50 "), ["p2", "p3"], "21000.5", "1000.50"),
-        (("tags", "contains", "Q", "amount"), ["p1", "p3"], "20999", "amount"),
+        pytest.param(
+            ("paid_at", "", "2026-03-31"), ["p2"], "1000.5", "31 March 2026, UTC", marks=pytest.mark.extended
+        ),
+        pytest.param(("note", "is not", "void"), ["p2", "p3"], "21000.5", "void", marks=pytest.mark.extended),
+        pytest.param(
+            ("amount", "at least", "1000,50 "), ["p2", "p3"], "21000.5", "1000.50", marks=pytest.mark.extended
+        ),
+        pytest.param(
+            ("tags", "contains", "Q", "amount"), ["p1", "p3"], "20999", "amount", marks=pytest.mark.extended
+        ),
     ],
 )
 async def test_rows_total_and_download_follow_the_filter(watched, form, keys, total, read_as):
@@ -76,9 +82,9 @@ async def test_rows_total_and_download_follow_the_filter(watched, form, keys, to
     ("form", "named"),
     [
         (("Note", "", "void"), "note"),
-        (("", "", "", "amout"), "amount"),
-        (("", "", "void"), "void"),
-        (("amount", "at least", "1,000"), "1000"),
+        pytest.param(("", "", "", "amout"), "amount", marks=pytest.mark.extended),
+        pytest.param(("", "", "void"), "void", marks=pytest.mark.extended),
+        pytest.param(("amount", "at least", "1,000"), "1000", marks=pytest.mark.extended),
     ],
 )
 async def test_a_doubtful_form_gets_a_message_and_no_total(watched, form, named):

@@ -191,6 +191,7 @@ async def test_each_page_fits_a_phone_and_proves_what_it_shows(watched: Watched,
         assert width <= 375, path
 
 
+@pytest.mark.extended
 async def test_the_page_of_the_api_shows_every_route(watched: Watched, node: ServedNode) -> None:
     await watched.open("/console")
     await watched.page.click("a >> text='API'")
@@ -210,6 +211,7 @@ def kind_of(path: str) -> str:
     return re.sub("(ledgers|tables|documents|blocks|series)/[^/?]+|[?#].*", r"\1", path)
 
 
+@pytest.mark.extended
 async def test_each_kind_of_linked_page_opens_without_errors(watched: Watched, node: ServedNode) -> None:
     pending = ["/console", TABLE, RECORD, EVENTS]
     seen = set(map(kind_of, pending))
@@ -243,6 +245,7 @@ async def test_the_badge_of_an_event_covers_its_time_and_fields(watched: Watched
     assert [state for state, _ in await watched.badges()] == ["proved", "wrong", "proved", "wrong"]
 
 
+@pytest.mark.extended
 async def test_the_block_list_needs_no_sideways_scrolling(watched: Watched) -> None:
     await watched.open("/console/ledgers/shop/blocks")
     assert "long-key" in str(await watched.page.text_content(".blocks"))
@@ -336,6 +339,7 @@ async def test_an_altered_history_turns_its_badge_red_and_gives_no_receipt(watch
     assert not await watched.page.is_visible("#history .receipt")
 
 
+@pytest.mark.extended
 async def test_a_write_after_the_page_is_no_alarm(watched: Watched, node: ServedNode) -> None:
     path = "ledgers/shop/tables/cars/documents/busy"
     node.ask("PUT", f"/v1/{path}", {})
@@ -407,15 +411,27 @@ def changed(old: str, new: str, where: str) -> Callable[[Route], Any]:
     [
         ('"rack', '"sack', "/proof", "The content was changed"),
         ("rack", "sack", ODD_KEY, "The text on this page is not the content"),
-        ('"version":1,"seq"', '"version":1,"sequ"', "/proof", None),
-        ('"op":"put"', '"op":"delete"', "/proof", "The revision is not the one that the state map names"),
+        pytest.param('"version":1,"seq"', '"version":1,"sequ"', "/proof", None, marks=pytest.mark.extended),
+        pytest.param(
+            '"op":"put"',
+            '"op":"delete"',
+            "/proof",
+            "The revision is not the one that the state map names",
+            marks=pytest.mark.extended,
+        ),
         (
             "\\n\u2014 stele/n0",
             "\\n\u2014 stele/n9",
             "/proof",
             "cosigned by nobody; the policy needs 1 of n0",
         ),
-        ("\\n\u2014 stele/shop", "\\n\u2014 stele/shoq", "/proof", "did not sign the checkpoint"),
+        pytest.param(
+            "\\n\u2014 stele/shop",
+            "\\n\u2014 stele/shoq",
+            "/proof",
+            "did not sign the checkpoint",
+            marks=pytest.mark.extended,
+        ),
     ],
 )
 async def test_a_node_that_answers_wrongly_turns_the_badge_red(
@@ -454,6 +470,7 @@ async def test_a_badge_covers_all_that_is_shown(
     assert f"The text on this page is not the {what} that is proved" in said[0]
 
 
+@pytest.mark.extended
 async def test_a_byte_altered_on_the_disk_turns_the_badge_red(browser: Browser, tmp_path: Path) -> None:
     served = ServedNode(tmp_path).start()
     served.ledger("shop")
@@ -566,7 +583,7 @@ async def test_the_reader_decides_whose_signatures_count(watched: Watched, node:
     assert "It is the first one of this ledger that this browser has seen." in text
 
 
-@pytest.mark.parametrize("failure", ["no node", "no keys"])
+@pytest.mark.parametrize("failure", ["no node", pytest.param("no keys", marks=pytest.mark.extended)])
 async def test_a_failed_change_of_trust_keeps_the_policy_and_the_checkpoints(
     watched: Watched, failure: str
 ) -> None:
@@ -609,6 +626,7 @@ async def test_a_write_is_repeated_only_on_request(watched: Watched, node: Serve
         assert await count_after(page.press("#parameters", "Enter")) == count
 
 
+@pytest.mark.extended
 async def test_a_statement_is_run_from_the_keyboard(watched: Watched) -> None:
     await watched.open("/console/ledgers/shop/query")
     await watched.page.keyboard.type("SELECT c.owner FROM cars AS c WHERE c.extras IS NOT MISSING")

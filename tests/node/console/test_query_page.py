@@ -65,6 +65,7 @@ async def test_a_result_is_downloaded_as_a_receipt_also_of_the_past(watched, nod
     assert watched.complaints == []
 
 
+@pytest.mark.extended
 async def test_the_downloaded_checker_verifies_receipts_of_both_kinds(watched, node, tmp_path):
     page = watched.page
     await run(watched)

@@ -27,7 +27,7 @@ from tests.typescript.package import run
 from tests.waiting import eventually
 
 pytestmark = [
-    pytest.mark.system,
+    pytest.mark.extended,
     pytest.mark.skipif(NGINX is None, reason="nginx is not installed"),
     pytest.mark.skipif(shutil.which("npm") is None, reason="needs Node.js 20 with npm"),
 ]

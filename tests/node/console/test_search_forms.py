@@ -131,6 +131,7 @@ def test_a_suggestion_names_only_tables_of_the_readers_roles(node):
     assert "patients" not in alert(get(node, ACTIVITY, clerk, status=403, table="patient"))
 
 
+@pytest.mark.extended
 @pytest.mark.asyncio
 async def test_the_keyboard_finds_a_row_by_what_its_page_displays(node):
     async with started_browser() as browser:

@@ -116,7 +116,7 @@ async def test_an_erasure_names_its_files_until_they_are_erased(
     assert "Zoe" not in after
 
 
-@pytest.mark.parametrize("keeper", ["prefix", "retention"])
+@pytest.mark.parametrize("keeper", ["prefix", pytest.param("retention", marks=pytest.mark.extended)])
 async def test_what_blocks_an_erasure_is_named_before_and_after(
     node: Guarded, clinic: BlockingLedger, ada: Watched, table: str, keeper: str
 ) -> None:
@@ -139,7 +139,14 @@ async def test_what_blocks_an_erasure_is_named_before_and_after(
     assert "p-17" not in await text_of(ada, request.id)
 
 
-@pytest.mark.parametrize("change", ["hold", "retention", "write"])
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param("hold", marks=pytest.mark.extended),
+        pytest.param("retention", marks=pytest.mark.extended),
+        "write",
+    ],
+)
 async def test_a_change_under_an_open_page_is_shown_before_signing(
     node: Guarded, clinic: BlockingLedger, ada: Watched, table: str, change: str
 ) -> None:
@@ -164,6 +171,7 @@ async def test_a_change_under_an_open_page_is_shown_before_signing(
     assert ("Approved" in await sign_last(ada)) == (change == "write")
 
 
+@pytest.mark.extended
 async def test_an_admin_is_not_told_that_a_role_is_missing(
     node: Guarded, clinic: BlockingLedger, ada: Watched
 ) -> None:
@@ -174,7 +182,14 @@ async def test_an_admin_is_not_told_that_a_role_is_missing(
     assert await ada.page.locator("#hidden").count() == 0
 
 
-@pytest.mark.parametrize("op", ["put", "delete", "rules"])
+@pytest.mark.parametrize(
+    "op",
+    [
+        "put",
+        pytest.param("delete", marks=pytest.mark.extended),
+        pytest.param("rules", marks=pytest.mark.extended),
+    ],
+)
 async def test_a_committed_request_names_its_change_and_signers(
     node: Guarded, clinic: BlockingLedger, ada: Watched, table: str, op: str
 ) -> None:
@@ -218,6 +233,7 @@ async def test_an_erased_write_is_not_shown_again(
     assert ("p-18" in shown, "Yara" in shown) == (True, False)
 
 
+@pytest.mark.extended
 async def test_a_refusal_names_its_reason(
     node: Guarded, clinic: BlockingLedger, ada: Watched, table: str
 ) -> None:

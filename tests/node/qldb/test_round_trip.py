@@ -98,7 +98,7 @@ def copied(ledger, folder, output_format="ION_TEXT"):
     return copy
 
 
-@pytest.mark.parametrize("output_format", ["ION_BINARY", "JSON"])
+@pytest.mark.parametrize("output_format", ["ION_BINARY", pytest.param("JSON", marks=pytest.mark.extended)])
 def test_a_ledger_of_both_apis(mixed, tmp_path, output_format):
     copied(mixed, tmp_path, output_format)
 

@@ -191,7 +191,10 @@ def seen(node, ledger, statement, zone="UTC", is_postgres=True):
     return response.status, answer, lines, statistics, entries
 
 
-@pytest.mark.parametrize("statements", [similar_statements, any_statements, partiql_statements])
+@pytest.mark.parametrize(
+    "statements",
+    [similar_statements, pytest.param(any_statements, marks=pytest.mark.extended), partiql_statements],
+)
 @pytest.mark.parametrize(
     "seed",
     [

@@ -176,10 +176,15 @@ class Attack:
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("nodes", [3, pytest.param(5, marks=pytest.mark.extended)])
-def test_no_honest_replica_cosigns_a_key_that_the_leader_has_made(tmp_path: Path, nodes: int) -> None:
+@pytest.mark.parametrize(
+    ("nodes", "histories"),
+    [(3, 2), *(pytest.param(nodes, HISTORIES, marks=pytest.mark.extended) for nodes in (3, 5))],
+)
+def test_no_honest_replica_cosigns_a_key_that_the_leader_has_made(
+    tmp_path: Path, nodes: int, histories: int
+) -> None:
     sound = 0
-    for seed in range(HISTORIES):
+    for seed in range(histories):
         (tmp_path / str(seed)).mkdir()
         node_ids = tuple(f"n{number}" for number in range(nodes))
         attack = Attack(tmp_path / str(seed), node_ids, random.Random(seed))
@@ -191,4 +196,4 @@ def test_no_honest_replica_cosigns_a_key_that_the_leader_has_made(tmp_path: Path
             attack.world.close()
         assert not found["stolen"], f"seed {seed}"
         sound += found["sound"]
-    assert sound > HISTORIES, "the replicas do cosign sound trees"
+    assert sound > histories, "the replicas do cosign sound trees"

@@ -307,6 +307,7 @@ def test_an_unreadable_timestamp_stops_nothing(
         node.stop()
 
 
+@pytest.mark.extended
 def test_timestamps_of_an_earlier_version_are_still_served(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -354,6 +355,7 @@ def test_timestamps_of_an_earlier_version_are_still_served(
     assert of_note.signed_at is not None
 
 
+@pytest.mark.extended
 @pytest.mark.filterwarnings("ignore")  # The library warns of odd certificates.
 def test_no_changed_byte_of_a_reply_raises_another_error(authority: Authority) -> None:
     """A node would stop, and anybody on the path to the authority can change a byte."""
@@ -368,6 +370,7 @@ def test_no_changed_byte_of_a_reply_raises_another_error(authority: Authority) -
             stated_by(changed)
 
 
+@pytest.mark.extended
 def test_a_redirect_of_the_authority_is_an_alarm(node: ServedNode, authority: Authority) -> None:
     authority.redirect = "http://a%3Ab:c@127.0.0.1:1/"
     assert node.ask("GET", f"/v1/ledgers/{node.ledger('redirected')}/checkpoint").status == 200
@@ -375,6 +378,7 @@ def test_a_redirect_of_the_authority_is_an_alarm(node: ServedNode, authority: Au
     assert node.fatal == []
 
 
+@pytest.mark.extended
 def test_an_authority_that_times_out_is_an_alarm_with_a_reason(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -519,6 +523,7 @@ def _timestamped(client: BlockingClient, ledger: str, receipt: bytes) -> bytes |
         return None
 
 
+@pytest.mark.extended
 def test_an_authority_with_only_sha256_is_served_by_a_setting(authority, tmp_path):
     (authority.folder / "openssl.cnf").write_text(SETTINGS.replace(", sha384, sha512", ""))
     refusal = authority.reply(TimestampRequestBuilder().data(b"a").build().as_bytes())

@@ -38,7 +38,10 @@ for index, line in enumerate(sys.stdin, 1):
 @pytest.mark.system
 @pytest.mark.parametrize(
     "release",
-    [RELEASES[1], *(pytest.param(each, marks=pytest.mark.extended) for each in RELEASES[2:-1]), RELEASES[-1]],
+    [
+        each if each == RELEASES[-1] else pytest.param(each, marks=pytest.mark.extended)
+        for each in RELEASES[1:]
+    ],
 )
 def test_a_release_applies_its_commands_in_the_same_way(release: str, tmp_path: Path) -> None:
     earlier = tree_of(release)

@@ -147,7 +147,9 @@ def some_command(books, chance):
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize(
+    "seed", [each if each in (0, 1) else pytest.param(each, marks=pytest.mark.extended) for each in range(6)]
+)
 def test_after_any_history_roots_and_ranges_equal_a_scan(seed, monkeypatch):
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", 20)
     if seed % 2:

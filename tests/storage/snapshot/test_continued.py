@@ -476,7 +476,7 @@ def undo_the_prolongation(leader: Driver) -> None:
     set_row(leader, keys.ledger_row(LEDGER), rows.encode(row))
 
 
-@pytest.mark.parametrize("has_ledger", [True, False])
+@pytest.mark.parametrize("has_ledger", [True, pytest.param(False, marks=pytest.mark.extended)])
 @pytest.mark.parametrize(
     "forge", [shorten_the_ledgers_retention, hide_the_retention, hide_the_table, undo_the_prolongation]
 )

@@ -107,7 +107,14 @@ def catch_up(leader, follower):
     follower.store = Store.open(follower.path)
 
 
-@pytest.mark.parametrize("seed", [0, 1, *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 40))])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(0, marks=pytest.mark.extended),
+        1,
+        *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 40)),
+    ],
+)
 def test_snapshots_of_a_random_history_give_the_senders_rows(tmp_path, monkeypatch, seed):
     monkeypatch.setattr(limits, "INDEX_BUILD_DOCUMENTS", 20)
     if seed % 2:
@@ -198,6 +205,7 @@ def rows_read(folder, documents):
     return sum(each.rows for each in counted)
 
 
+@pytest.mark.extended
 def test_the_rows_that_are_read_do_not_grow_with_the_ledger(tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "INDEX_CHANGES_KEPT", 8)
     # Both journals end at the same place in a tile, whose blocks every start reads.
