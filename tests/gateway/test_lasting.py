@@ -189,6 +189,31 @@ def test_only_a_reader_is_told_the_duplicate_key(start_for_module):
         assert raised.value.diag.message_detail is None
 
 
+def test_a_duplicate_that_only_the_commit_finds_fails_executemany_cleanly(start_for_module):
+    cluster = start_for_module(access_control=True)
+    with (
+        BlockingClient(cluster.endpoints, token=cluster.token) as admin,
+        in_thread(cluster.endpoints[0]) as port,
+    ):
+        admin.create_ledger("bank")
+        token = admin.create_token("ann", datetime.now(UTC) + timedelta(hours=1))
+        admin.add_grant("ann", "writer", ledger="bank")
+        dsn, insert = f"postgresql://me@127.0.0.1:{port}/bank", "INSERT INTO t VALUES (%s, %s)"
+        with (
+            psycopg.connect(dsn, password=cluster.token, autocommit=True) as owner,
+            psycopg.connect(dsn, password=token, autocommit=True) as writer,
+        ):
+            owner.execute("CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE); INSERT INTO t VALUES (0, 1)")
+            with pytest.raises(psycopg.errors.UniqueViolation) as single:
+                writer.execute(insert, [1, 1])
+            for keys in ([2, 1], [1, 2], [2, 3, 1, 4, 5]):
+                with pytest.raises(psycopg.errors.UniqueViolation) as together:
+                    writer.cursor().executemany(insert, [[key, key] for key in keys])
+                assert str(together.value) == str(single.value)
+            writer.cursor().executemany(insert, [[6, 6], [7, 7]])
+            assert owner.execute("SELECT id FROM t ORDER BY id").fetchall() == [(0,), (6,), (7,)]
+
+
 @pytest.mark.parametrize("may_read", [True, False])
 def test_a_violation_has_the_duplicate_value_only_for_a_reader(may_read):
     table = structs.replace(Table.new("t", parse_declaration(["mail STRING"])), may_read=may_read)

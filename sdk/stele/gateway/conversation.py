@@ -340,6 +340,8 @@ class Conversation:
             if is_jdbc and portal.statement.kind is Kind.DEFINITION:
                 raise keeping_connection(refusal_of(error, self._offset)) from error
             raise
+        if is_last and tag is not None:  # A failed commit replaces the tag: psycopg takes no error for Sync.
+            await self._end_implicit()
         self._channel.send(pg.PortalSuspended() if tag is None else pg.CommandComplete(tag))
 
     async def _send_rows(
