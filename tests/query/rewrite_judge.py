@@ -20,7 +20,7 @@ from msgspec.structs import replace
 from node.ledger.transaction import Transaction
 from node.query.messages import Postgres, Refusal
 from node.stamps import Stamps
-from stele.query.bind.dialect import REWRITES, Rewrite
+from stele.query.bind.dialect import REWRITES
 from stele.query.plan import statement as partiql
 from stele.query.postgres import statement as postgres_dialect
 from stele.query.values.timestamps import Timestamp
@@ -52,9 +52,6 @@ _SMALL_BUDGETS = {
     "stele.query.plan.rewrites.narrowed_join.UNCOUNTED_DOCUMENTS": (2,),
 }
 """Constants, and values with which small tables reach what only large ones would."""
-_MOVING_ORDERS = frozenset((Rewrite.MERGED_SUBQUERY, Rewrite.PUSHED_LIMIT))
-"""These let an outer ORDER BY reach an index, whose ties may come in another order than a sort's."""
-_LAST_LIMIT = re.compile(r" LIMIT [$?\d]+( OFFSET [$?\d]+)?$")
 _PAIR = re.compile("«(.*?)¦(.*?)»")
 _TABLE, _NUMBER = re.compile(r"⟦(\w+)⟧"), re.compile(r"⟨(\d+)⟩")
 
@@ -73,12 +70,6 @@ class Case(NamedTuple):
     text: str
     parameters: list
     options: dict
-
-    def unlimited(self):
-        text = _LAST_LIMIT.sub("", self.text)
-        count = text.count("?") + text.count("$")
-        types = {"postgres": Postgres(("int4",) * count)} if "postgres" in self.options else {}
-        return Case(text, self.parameters[:count], self.options | types)
 
     def run(self, tables, rewrites, prefix=""):
         with (
@@ -196,10 +187,7 @@ class _Trial:
         def outcome(rewrites):
             result = case.run(self.tables, rewrites)
             plan = case.run(self.tables, rewrites, "EXPLAIN ").answer if self.turns_each_off else None
-            answer = _comparable(result.answer, statement)
-            if rewrites & _MOVING_ORDERS and self._has_other_ties(case, statement, answer, expected):
-                answer = _comparable(case.run(self.tables, rewrites - _MOVING_ORDERS).answer, statement)
-            return answer, (plan, result.documents)
+            return _comparable(result.answer, statement), (plan, result.documents)
 
         expected, plain = outcome(frozenset())
         found, rewritten = outcome(REWRITES)
@@ -217,15 +205,6 @@ class _Trial:
                 cure = f"; right with {', '.join(cures)}" if cures and title == "all rewrites" else ""
                 return expected, (f"{kind} with {title}{cure}", f"with:    {answer}\n  without: {expected}")
         return expected, None
-
-    def _has_other_ties(self, case, statement, found, expected):
-        """Whether two answers differ only in the choice and order of tied rows."""
-        if not statement.tied_by or _difference(found, expected) not in ("other rows", "another order"):
-            return False
-        keys, expected_keys = (_sort_keys(_rows(each), statement) for each in (found, expected))
-        every = _comparable(case.unlimited().run(self.tables, frozenset()).answer, statement)
-        are_rows = not isinstance(every, Refusal) and Counter(found[0]) <= Counter(every[0])
-        return are_rows and keys == expected_keys and found[1] == expected[1]
 
     def _beside_postgres(self, text, statement, seen, answer):
         self.postgres.run("BEGIN")

@@ -7,6 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
+from node.query import table_reader
 from stele.query.execute.run import Table
 from stele.query.syntax.declarations import parse_declaration
 from tests.query.test_join_rewrites import compared, put, run
@@ -60,6 +61,23 @@ def test_a_page_has_the_matches_of_the_whole_join(driver, condition):
     text = f"SELECT a.id, b.id FROM a LEFT JOIN b ON {condition} ORDER BY a.no DESC LIMIT 4"
     found, plain = compared(driver, text)
     assert found.documents < plain.documents
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "SELECT a.id, b.id FROM a LEFT JOIN b ON b.m = a.id ORDER BY a.no DESC LIMIT 6",
+        "SELECT a.id, b.id FROM a JOIN b ON b.o = a.id AND b.amt IN (0, 1, 2) WHERE a.id = 7 LIMIT 6",
+        "SELECT id FROM b WHERE amt IN (0, 1, 2) ORDER BY n DESC LIMIT 4",
+    ],
+)
+def test_a_long_search_keeps_the_tied_rows_of_a_page(driver, text):
+    short = run(driver, text, rewrites=frozenset())
+    with (
+        patch.multiple(table_reader, LONG_READ_DOCUMENTS=1, QUERY_FIRST_PAGE_ROWS=1),
+        patch.object(table_reader.TableReader, "_prefers_scan", return_value=True),
+    ):
+        assert [each.answer for each in compared(driver, text)] == [short.answer] * 2
 
 
 def test_a_table_without_a_size_keeps_the_order_that_receipts_have(driver):

@@ -160,6 +160,24 @@ def test_no_rewrite_changes_rows_or_errors(drivers, text):
 @pytest.mark.parametrize(
     "text",
     [
+        "SELECT id FROM (SELECT * FROM t) x ORDER BY c DESC LIMIT 3",
+        "SELECT id FROM (SELECT * FROM t ORDER BY c DESC) x LIMIT 3",
+        "SELECT id FROM (SELECT * FROM (SELECT * FROM t ORDER BY c DESC) y) x LIMIT 3",
+        "SELECT id FROM (SELECT * FROM t ORDER BY n DESC) x ORDER BY c LIMIT 3",
+        f"SELECT id, kind FROM {BOTH} ORDER BY c DESC LIMIT 3 OFFSET 1",
+        "SELECT id, c FROM t UNION ALL SELECT n, c FROM t ORDER BY c DESC LIMIT 3",
+        "SELECT id FROM (SELECT * FROM t) x WHERE c IN (1, 2) ORDER BY s LIMIT 2",
+        f"SELECT id FROM {BOTH} WHERE c IN (1, 2) ORDER BY kind LIMIT 2",
+        "SELECT id, count(*) FROM (SELECT * FROM t) x WHERE c IN (1, 2) GROUP BY id ORDER BY 2 LIMIT 2",
+    ],
+)
+def test_a_page_of_a_subquery_keeps_its_tied_rows(drivers, text):
+    check_cheap(drivers, text)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
         "SELECT * FROM (SELECT id FROM t WHERE c = 3 ORDER BY id DESC) x",
         "SELECT * FROM (SELECT id FROM t WHERE c = 3 FOR UPDATE) x",
     ],

@@ -446,6 +446,10 @@ class SourcePlanner:
             is_late = wishes.first is not None and not access.order
             projection = Projection(used, used_by(wishes.first, node, scope) if is_late else used)
             projection = choices.projection(access, projection)
+        # A scan in the middle of a search would give other ties than a rewrite, which sorts as the index.
+        is_page = wishes.may_stop and not any(each.is_implied for each in wishes.order)
+        has_rivals = wishes.order or len(found) > len(access.conditions) or len(inner.levels[0]) > len(own)
+        keeps_order = access.slots or (is_page and has_rivals)
         rows = self._documents(
             node,
             table,
@@ -459,6 +463,7 @@ class SourcePlanner:
                 period,
             ),
             is_repeated=len(scope.levels) > 1 or any(scope.levels),
+            may_scan=not access.is_ordered and (access.is_in_key_order or not keeps_order),
         )
         planned = Found(rows, access.slots, access.is_ordered, not found, totals, in_order=choices.in_order)
         if past is None or not past.is_history:
@@ -625,6 +630,7 @@ class SourcePlanner:
         shortcuts: _Shortcuts,
         *,
         is_repeated: bool,
+        may_scan: bool,
     ) -> Rows:
         reads_all = access.index is None and access.ranges is None and not access.arms
         if reads_all:
@@ -641,7 +647,7 @@ class SourcePlanner:
                 return found.documents(keep=keeps)
             if isinstance(found, ProvableTable):
                 return found.accessed(access, row, first(row))
-            return documents_of(found, access, row, in_any_order=not access.is_ordered)
+            return documents_of(found, access, row, in_any_order=may_scan)
 
         def documents(row: Row) -> Iterable[Row]:
             found = self._checked_source(row[0].tables[table], node)
@@ -671,7 +677,7 @@ class SourcePlanner:
         )
         lefts = self._counted(lefts, node.left)
         rights = self._plan_source(
-            node.right, left.for_sibling(), inner, Wishes(of_right, is_for_all=lefts.is_all)
+            node.right, left.for_sibling(), inner, Wishes(of_right, (), wishes.may_stop, is_for_all=lefts.is_all)
         )
         if node.kind in ("right", "full") and max(rights.slots, default=0) >= scope.width:
             raise self.binder.wrong(

@@ -1,5 +1,4 @@
 """Rewrites that make a small answer cheap, one in each module.
 
 A rewrite changes no row, warning or error. It applies only if `Dialect.rewrites` has its member.
-The exception is an ORDER BY that enters a subquery: an index may then decide the order of tied rows.
 """

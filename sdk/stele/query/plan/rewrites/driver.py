@@ -14,6 +14,7 @@ from stele.query.plan.rewrites.merged_subquery import merged_subqueries
 from stele.query.plan.rewrites.pushed_conditions import pushed_conditions
 from stele.query.plan.rewrites.pushed_limit import pushed_limit
 from stele.query.plan.sources import SourcePlanner
+from stele.query.plan.tie_order import with_sorted_ties
 from stele.query.syntax.tree import Select
 
 Rule = Callable[[Select, Scope, SourcePlanner], Select]
@@ -27,6 +28,7 @@ _RULES: tuple[tuple[Rewrite, Rule], ...] = (
 
 
 def rewritten(node: Select, scope: Scope, planner: SourcePlanner) -> Select:
+    node = with_sorted_ties(node) if planner.dialect.has_resolved_names else node
     for rewrite, rule in _RULES:
         if rewrite in planner.dialect.rewrites:
             node = rule(node, scope, planner)
