@@ -77,7 +77,7 @@ def test_a_long_search_keeps_the_tied_rows_of_a_page(driver, text):
         patch.multiple(table_reader, LONG_READ_DOCUMENTS=1, QUERY_FIRST_PAGE_ROWS=1),
         patch.object(table_reader.TableReader, "_prefers_scan", return_value=True),
     ):
-        assert [each.answer for each in compared(driver, text)] == [short.answer] * 2
+        assert [each.answer for each in compared(driver, text, prefers_speed=True)] == [short.answer] * 2
 
 
 def test_a_table_without_a_size_keeps_the_order_that_receipts_have(driver):
