@@ -66,7 +66,7 @@ def test_a_page_has_the_matches_of_the_whole_join(driver, condition):
 @pytest.mark.parametrize(
     "text",
     [
-        "SELECT a.id, b.id FROM a LEFT JOIN b ON b.m = a.id ORDER BY a.no DESC LIMIT 6",
+        "SELECT a.id, b.id FROM a LEFT JOIN b ON b.m IN (a.id, 5, 6) WHERE a.id = 7 LIMIT 9",
         "SELECT a.id, b.id FROM a JOIN b ON b.o = a.id AND b.amt IN (0, 1, 2) WHERE a.id = 7 LIMIT 6",
         "SELECT id FROM b WHERE amt IN (0, 1, 2) ORDER BY n DESC LIMIT 4",
     ],
@@ -77,7 +77,8 @@ def test_a_long_search_keeps_the_tied_rows_of_a_page(driver, text):
         patch.multiple(table_reader, LONG_READ_DOCUMENTS=1, QUERY_FIRST_PAGE_ROWS=1),
         patch.object(table_reader.TableReader, "_prefers_scan", return_value=True),
     ):
-        assert [each.answer for each in compared(driver, text, prefers_speed=True)] == [short.answer] * 2
+        assert run(driver, text, prefers_speed=True).answer == short.answer
+        assert run(driver, text, prefers_speed=True, rewrites=frozenset()).answer == short.answer
 
 
 def test_a_table_without_a_size_keeps_the_order_that_receipts_have(driver):
