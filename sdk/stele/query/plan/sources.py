@@ -677,7 +677,10 @@ class SourcePlanner:
         )
         lefts = self._counted(lefts, node.left)
         rights = self._plan_source(
-            node.right, left.for_sibling(), inner, Wishes(of_right, (), wishes.may_stop, is_for_all=lefts.is_all)
+            node.right,
+            left.for_sibling(),
+            inner,
+            Wishes(of_right, (), wishes.may_stop, is_for_all=lefts.is_all),
         )
         if node.kind in ("right", "full") and max(rights.slots, default=0) >= scope.width:
             raise self.binder.wrong(
