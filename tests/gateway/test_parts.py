@@ -103,7 +103,6 @@ def test_a_transaction_that_fits_stays_atomic(parts, other):
     assert count(other) == 0
 
 
-@pytest.mark.extended
 def test_a_long_insert_is_committed_in_order_up_to_its_bad_part(parts, other):
     marks = ", ".join(["(%s, %s)"] * (rows := FULL + 500))
     given = [each for n in range(rows) for each in (n, f"v{n}")]

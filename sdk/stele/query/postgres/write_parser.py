@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.query.postgres import syntax
 from stele.query.postgres.index_elements import Element, element
 from stele.query.postgres.query_parser import QueryParser
@@ -90,20 +89,10 @@ class WriteParser(QueryParser):
         on_conflict = self._on_conflict() if self.take_all("ON", "CONFLICT") else None
         return Insert(table, named, self._returning(), columns, rows, on_conflict, overriding, at=at)
 
-    def _check_row_count(self) -> None:
-        """Refuse too many rows before they are parsed, unless a later clause may leave some out."""
-        place, count = self.place - 1, 0
-        while place + 1 in self._closing and (not count or self.tokens[place].word == ","):
-            place, count = self._closing[place + 1] + 1, count + 1
-        behind = self.tokens[place]
-        if count > TRANSACTION_ROWS_MAX and (behind.kind == "end" or behind.word in ("RETURNING", ";")):
-            raise self.error("54000", f"an INSERT has at most {TRANSACTION_ROWS_MAX} rows: send it in parts")
-
     def _rows(self) -> syntax.Query | tuple[tuple[Node | None, ...], ...]:
         """Parse an INSERT's rows. Plain VALUES is not a query: each value is cast to its column alone."""
         begin = self.place
         if self.take("VALUES"):
-            self._check_row_count()
             rows = self.listed(lambda: self.enclosed(self._value))
             if self.token.kind == "end" or self.next_is("ON", "RETURNING", ";"):
                 return rows
