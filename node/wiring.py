@@ -225,6 +225,7 @@ class Services:
             interval_s=config.seal_interval_s,
             pacing=committer.pacing,
         )
+        committer.seal_of = self.sealing.seal_of
         self.indexing = Indexing(store, replica, committer, committer.pacing)
         self.sessions = Sessions(replica)
         self.advisory_locks = AdvisoryLocks(store, self.reads, self.background)

@@ -194,6 +194,8 @@ class _Pending(Struct, eq=False):
     """The number of documents that the command writes, if it is part of a stream."""
     following: Callable[[int], Sequence[Command]] | None = None
     """Makes the commands that follow this one in its entry (`submit_first`)."""
+    sealed_ledger: str = ""
+    """The ledger whose seal ends this command's entry (`submit_sealed`)."""
 
 
 class Committer:
@@ -256,6 +258,8 @@ class Committer:
         self._expected = 0
         self._sweep: asyncio.TimerHandle | None = None
         self._closed = False
+        self.seal_of: Callable[[str], Command | None] = lambda ledger: None
+        """Makes a ledger's next seal, if it can have one. The node sets this callback."""
 
     @property
     def pending_commands(self) -> int:
@@ -270,7 +274,7 @@ class Committer:
         groups = (*self._queues, self._blocked, *self._in_flight.values())
         return any(item.key == idempotency_key for group in groups for item in group)
 
-    def submit(self, command: Command) -> asyncio.Future[Outcome]:
+    def submit(self, command: Command, *, sealed_ledger: str = "") -> asyncio.Future[Outcome]:
         """Queue a command; the future gives its Outcome.
 
         Raises NotLeader, Overloaded, CommandTooLarge, ShuttingDown or the `admit` callback's error at once.
@@ -278,13 +282,16 @@ class Committer:
         ordered writes (chains.py), it fails with PredecessorFailed if an earlier write has failed.
         """
         queue = self._blocked if self._locked and self._is_blocked(command) else self._queue_for(command)
-        link = CURRENT_LINK.get()
-        if link is None or not isinstance(command, Transact):
-            return self._submit(command, queue)
         outcome = self._submit(command, queue)
-        queue[-1].link = link
-        link.note_queued(command, outcome, is_delayed=queue is self._blocked)
+        queue[-1].sealed_ledger = sealed_ledger
+        if (link := CURRENT_LINK.get()) is not None and isinstance(command, Transact):
+            queue[-1].link = link
+            link.note_queued(command, outcome, is_delayed=queue is self._blocked)
         return outcome
+
+    def submit_sealed(self, command: Command) -> asyncio.Future[Outcome]:
+        """As `submit`, and a seal ends the command's Raft entry. The commands of an entry share that seal."""
+        return self.submit(command, sealed_ledger=command.ledger)
 
     def submit_first(
         self, command: Command, following: Callable[[int], Sequence[Command]]
@@ -574,6 +581,9 @@ class Committer:
                         _Pending(each, None, self._loop.create_future(), math.inf, False, None)
                         for each in added
                     ]
+                # Nobody waits for the outcomes of these seals, so they are not part of the group.
+                ledgers = sorted({item.sealed_ledger for item in group if item.sealed_ledger})
+                encoded += [encode_command(seal) for seal in map(self.seal_of, ledgers) if seal is not None]
                 proposed = self._proposer.propose(join_group(encoded, at))
             except (ConsensusError, CommitError) as error:
                 # Nothing of this group was sent. Fail all other commands, too: they would meet the same

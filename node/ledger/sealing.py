@@ -40,8 +40,8 @@ SEALED_BY = BY_CLUSTER
 class Sealing:
     """Proposes seals (blocks that record the state root) on the leader, and waits for them on any node.
 
-    At most one seal of each ledger is in progress. With `interval_s` 0, nothing is sealed. Belongs to one
-    event loop.
+    At most one seal of each ledger is in progress, besides those of `seal_of`. With `interval_s` 0, nothing
+    is sealed. Belongs to one event loop.
     """
 
     def __init__(
@@ -167,6 +167,16 @@ class Sealing:
         del self._timers[name]
         self._propose(name)
 
+    def seal_of(self, name: str) -> Seal | None:
+        """The seal to end a Raft entry with writes that are to be proved; None if there can be none."""
+        state = self._store.machine.ledgers.get(name)
+        return None if state is None or self._stopped or state.phase == "copying" else self._command(state)
+
+    def _command(self, state: LedgerState) -> Seal:
+        at, sealed = self._stamps.now_us(), state.sealed
+        size, root = (0, bytes(32)) if sealed is None else (sealed.size, sealed.root)
+        return Seal(state.name, state.row.id, self._stamps.transaction_id(at), at, SEALED_BY, size, root)
+
     def _propose(self, name: str) -> None:
         state = self._store.machine.ledgers.get(name)
         if state is None:
@@ -176,15 +186,11 @@ class Sealing:
             return
         if not state.needs_seal:
             return
-        sealed = state.sealed
         timer = self._timers.pop(name, None)
         if timer is not None:
             timer.cancel()
-        at = self._stamps.now_us()
-        size, root = (0, bytes(32)) if sealed is None else (sealed.size, sealed.root)
-        command = Seal(name, state.row.id, self._stamps.transaction_id(at), at, SEALED_BY, size, root)
         try:
-            submitted = self._submitter.submit_ahead(command)
+            submitted = self._submitter.submit_ahead(self._command(state))
         except (ConsensusError, CommitError) as error:
             self._failed(name, error)
             return

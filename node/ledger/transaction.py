@@ -147,6 +147,8 @@ class Transaction:
         """Whether all writes share one block after the definitions, which then must not change columns."""
         self.step = -1
         """The number that the client gave its last request, if it numbers them."""
+        self.is_proved = False
+        """Whether the response to the commit has proofs, so that a seal should end its Raft entry."""
         self.postgres_now_us: int | None = None
         """The value of now() in PostgreSQL's dialect: the time of the transaction's first such statement."""
         self.numbers: dict[CounterPlace, int] = {}

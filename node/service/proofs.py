@@ -38,6 +38,8 @@ from stele.verify.proof_shape import (
     ShownRevision,
 )
 from stele.verify.shape import Header, Information, Leaf, StateProof
+from stele.wire.journal import Consistency
+from stele.wire.members import as_sent
 from storage.journal.blocks import Journal
 from storage.rows import Sealed
 from storage.store import Store
@@ -165,6 +167,8 @@ class Proofs:
     witnessing: Witnessing
     _shared: dict[bytes, Shared] = field(default_factory=dict, init=False)
     """By ledger id: the cached parts common to all proofs under the newest checkpoint used."""
+    _extension: tuple[object, bytes] = field(default=(None, b""), init=False)
+    """The last consistency proof, which the writes of a client's batch have in common."""
 
     def prover(self, ledger: str, sealed: Sealed, leaves: PlacedLeaves | None = None) -> Prover:
         ledger_id = self.store.id_of(ledger)
@@ -176,32 +180,69 @@ class Proofs:
         return Prover(self.store, shared, ledger, leaves or PlacedLeaves())
 
     async def document(
-        self, reading: Reading, query: AsksCosignatures, prove: _Proves[Proved]
+        self, reading: Reading, query: AsksCosignatures, prove: _Proves[Proved], since: int = 0
     ) -> tuple[Proved, bytes]:
         """Call `prove` on the requested ledger state; return (its result, its proof as JSON).
 
         The proof's signed checkpoint covers that state and every erasure that the proof mentions. If `prove`
-        returns a Problem, the Problem is raised with the proof.
+        returns a Problem, the Problem is raised with the proof. With `since`, the member `extends` follows
+        the proof's JSON.
         """
-        ledger, leaves = reading.ledger, PlacedLeaves()
+        view: View
 
-        async def make() -> tuple[tuple[DocumentProof, Proved | Problem], Sealed]:
+        async def covered() -> Sealed:
+            nonlocal view
+            view, sealed = await self.views.proved(reading)
+            return sealed
+
+        ledger = reading.ledger
+        (proof, shown), note, size = await self.proved(ledger, query, covered, lambda by: prove(by, view))
+        encoded = msgspec.json.encode(msgspec.structs.replace(proof, checkpoint=note))
+        if isinstance(shown, Problem):
+            raise shown.with_proof(encoded)
+        return shown, encoded + self.extends_member(ledger, since, size)
+
+    async def proved(
+        self,
+        ledger: str,
+        query: AsksCosignatures,
+        covered: Callable[[], Awaitable[Sealed]],
+        prove: Callable[[Prover], Proved],
+    ) -> tuple[Proved, str, int]:
+        """Call `prove` as of the newest seal, for which `covered` waits, until its proofs are complete.
+
+        Returns its result, the cosigned checkpoint, and that checkpoint's size.
+        """
+        leaves = PlacedLeaves()
+
+        async def make() -> tuple[tuple[Proved, int], Sealed]:
             while True:
-                view, sealed = await self.views.proved(reading)
+                sealed = await covered()
                 prover = self.prover(ledger, sealed, leaves)
-                proved = prove(prover, view)
+                proved = prove(prover)
                 if prover.unhashed:
                     await leaves.place_all(self.store, ledger, prover.unhashed, self.views.reads)
                 elif prover.uncovered_seq is not None:
                     await self.views.sealing.covering(ledger, prover.uncovered_seq)
                 else:
-                    return proved, sealed
+                    return (proved, sealed.size), sealed
 
-        (proof, shown), note = await self.cosigned(ledger, query, make)
-        encoded = msgspec.json.encode(msgspec.structs.replace(proof, checkpoint=note))
-        if isinstance(shown, Problem):
-            raise shown.with_proof(encoded)
-        return shown, encoded
+        (proved, size), note = await self.cosigned(ledger, query, make)
+        return proved, note, size
+
+    def extends_member(self, ledger: str, since: int, size: int) -> bytes:
+        """The JSON fragment `,"extends":…` with a consistency proof; empty unless 0 < `since` < `size`."""
+        if not 0 < since < size:
+            return b""
+        journal = self.store.journal(ledger)
+        key = journal.ledger_id, since, size
+        if self._extension[0] != key:
+            path = [node.hex() for node in journal.consistency(since, size)]
+            self._extension = (
+                key,
+                msgspec.json.encode(as_sent(Consistency(since, size, path, journal.departure))),
+            )
+        return b',"extends":' + self._extension[1]
 
     async def state(self, reading: Reading, query: AsksCosignatures, table: str, key: str) -> DocumentProof:
         """Prove the newest revision under a key, or that there is none."""
@@ -226,7 +267,7 @@ class Proofs:
         cosignatures. Then `make` is called again. Raises Problem (not-cosigned), LedgerUnknown,
         LedgerReplaced, and what `make` raises.
         """
-        demand, ledger_id = _demand_of(query), self.store.id_of(ledger)
+        demand, ledger_id = demand_of(query), self.store.id_of(ledger)
         loop = asyncio.get_running_loop()
         until_s = loop.time() + self._timeout_s(demand)
         while True:
@@ -244,7 +285,7 @@ class Proofs:
 
         Raises Problem, NotSealed, LedgerUnknown, and LedgerReplaced.
         """
-        demand, ledger_id = _demand_of(query), self.store.id_of(ledger)
+        demand, ledger_id = demand_of(query), self.store.id_of(ledger)
         sealed = await self.views.sealing.covering(ledger, 0)
         if demand == NO_DEMAND:
             return await self.signing.checkpoint(ledger, sealed)
@@ -316,7 +357,7 @@ def _slice_s(until_s: float) -> float:
     return max(min(PROOF_COSIGNATURES_TIMEOUT_S, until_s - asyncio.get_running_loop().time()), 0.0)
 
 
-def _demand_of(query: AsksCosignatures) -> Demand:
+def demand_of(query: AsksCosignatures) -> Demand:
     """The cosignatures that a request asks for. Raises Problem."""
     if not query.cosigners:
         return Demand(query.cosignatures)
@@ -351,7 +392,7 @@ class Prover:
         self.size = shared.size
         self._leaves = leaves
         self.unhashed: Sequence[Revision] = ()
-        """Revisions that `history` could not prove, because hashing their blocks would stall the event loop.
+        """Revisions that `place` has left out, because hashing their blocks would stall the event loop.
         Pass them to `PlacedLeaves.place_all`, then build the proof again.
         """
         self.uncovered_seq: int | None = None
@@ -379,6 +420,15 @@ class Prover:
             entry = msgspec.structs.replace(around, revision=UNSET)
         return self._proof(entry, self._table_as_of(view, table) if dated else self._table(table))
 
+    def revision(self, table: str, revision: Revision, *, with_data: bool = False) -> DocumentProof:
+        """As `version`, for a revision of the table that has this name as of the seal."""
+        return self._proof(Entry(revision=self._revision(revision, with_data=with_data)), self._table(table))
+
+    def place(self, revisions: Sequence[Revision]) -> bool:
+        """Hash the blocks of revisions that are to be proved; False if some remain `unhashed`."""
+        self.unhashed = self._leaves.place(self._journal, revisions)
+        return not self.unhashed
+
     def as_of(self, view: View, table: str, key: str) -> DocumentProof:
         """Prove what the view shows under a key, or that it shows nothing."""
 
@@ -399,8 +449,7 @@ class Prover:
         begins = not revisions or (bool(newest) and newest[0].version == revisions[0].version)
         entry = self._newest(table_id, table, key) if begins else Entry()
         older = revisions[1:] if begins else revisions
-        self.unhashed = self._leaves.place(self._journal, older)
-        if self.unhashed:
+        if not self.place(older):
             return self._proof(entry, self._table(table))
         shown: list[ShownRevision] = []
         erasure_seq = revisions[0].erased_by if begins and revisions else None

@@ -11,6 +11,7 @@ import structlog
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from consensus.errors import ConsensusError
+from consensus.limits import SYNCED_AT_ONCE_S_MAX
 from consensus.replica import Replica
 from node import limits
 from node.background import Background, on_thread
@@ -92,6 +93,7 @@ class Signing:
         self._announcing: set[asyncio.Task[None]] = set()
         self._store = store
         self._sync = store.raft_rows.sync
+        self._sync_took_s = 0.0
         self._work = asyncio.Event()
         self._urgent = asyncio.Event()
         """Set if a reader waits for the work, on this node or on a peer."""
@@ -317,7 +319,7 @@ class Signing:
             await _wait(self._work, COSIGNING_IDLE_S if self.cosigning.is_complete else COSIGNING_RETRY_S)
 
     async def _sign_beside(self) -> None:
-        """Sign and store new checkpoints, without blocking the event loop.
+        """Sign and store new checkpoints, without blocking the event loop on a slow disk.
 
         The checkpoints must be on disk before they are cosigned, and the sync takes time.
         """
@@ -327,7 +329,16 @@ class Signing:
             return  # The round handles it, too.
 
     async def _synced(self) -> None:
-        await on_thread(self._sync)
+        """Sync on the event loop if the disk is fast, as the Raft driver does: a thread would cost more."""
+        if self._sync_took_s <= SYNCED_AT_ONCE_S_MAX:
+            self._timed_sync()
+        else:
+            await on_thread(self._timed_sync)
+
+    def _timed_sync(self) -> None:
+        started_s = time.perf_counter()
+        self._sync()
+        self._sync_took_s = time.perf_counter() - started_s
 
 
 async def _wait(event: asyncio.Event, timeout_s: float) -> None:

@@ -38,6 +38,13 @@ Consistency = Annotated[
     ),
 ]
 Limit = Annotated[int, Meta(ge=1, le=limits.PAGE_LIMIT_MAX, description="Rows in a page.")]
+Proof = Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")]
+Since = Annotated[
+    int,
+    Meta(
+        ge=0, le=NUMBER_MAX, description="With a proof, add `extends`: the consistency proof from this size."
+    ),
+]
 Cosignatures = Annotated[
     int,
     Meta(

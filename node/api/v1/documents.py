@@ -28,9 +28,10 @@ from node.api.edge.parameters import (
     AnyTableId,
     Cosignatures,
     Cosigners,
-    LedgerQuery,
     Limit,
+    Proof,
     ReadQuery,
+    Since,
     Version,
     ViewQuery,
     table_of,
@@ -50,6 +51,7 @@ from node.api.edge.route import (
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.api.v1.updates import change_of, new_values
+from node.api.v1.write_proofs import WriteQuery, check_provable, made_by, proof_members
 from node.problems import Problem
 from node.service.authors import Authors, Proved
 from node.service.proofs import Proofs, Prover
@@ -69,8 +71,6 @@ from storage.view import Revision, View
 EMPTY_PAGES_MAX = 25
 """Pages without live documents that a listing skips in one request, where many were deleted."""
 
-Proof = Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")]
-
 
 class RevisionQuery(ViewQuery, kw_only=True, frozen=True):
     version: Version | UnsetType = UNSET
@@ -83,6 +83,7 @@ class ReceiptQuery(RevisionQuery, kw_only=True, frozen=True):
 
 class DocumentQuery(RevisionQuery, kw_only=True, frozen=True):
     proof: Proof = False
+    since: Since = 0
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
 
@@ -105,6 +106,7 @@ class ListQuery(ViewQuery, kw_only=True, frozen=True):
 
 class HistoryQuery(ReadQuery, kw_only=True, frozen=True):
     proof: Proof = False
+    since: Since = 0
     cosignatures: Cosignatures = 0
     cosigners: Cosigners = ""
     after: (
@@ -153,14 +155,14 @@ ROUTES = Routes("documents", "/v1/ledgers/{ledger}/tables/{table}/documents")
     ),
 )
 async def put_document(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: WriteQuery, bodies: Bodies, writer: Writer, proofs: Proofs
 ) -> WholeAnswer[schemas.Written]:
     """Create or replace a document.
 
     Each write adds a revision to the document's history.
     """
     payload = await bodies.document(call)
-    response = await _write(call, query, writer, "put", call.names[2], payload)
+    response = await _write(call, query, writer, proofs, "put", call.names[2], payload)
     response.headers["Location"] = call.raw_path.partition("?")[0]
     return response
 
@@ -211,12 +213,14 @@ async def get_document(
         "gone",
     ),
 )
-async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> WholeAnswer[schemas.Written]:
+async def delete_document(
+    call: Call, query: WriteQuery, writer: Writer, proofs: Proofs
+) -> WholeAnswer[schemas.Written]:
     """Delete a document.
 
     This adds a revision without data. The history stays readable.
     """
-    return await _write(call, query, writer, "delete", call.names[2], b"")
+    return await _write(call, query, writer, proofs, "delete", call.names[2], b"")
 
 
 @ROUTES(
@@ -239,7 +243,7 @@ async def delete_document(call: Call, query: LedgerQuery, writer: Writer) -> Who
     ),
 )
 async def patch_document(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: WriteQuery, bodies: Bodies, writer: Writer, proofs: Proofs
 ) -> WholeAnswer[schemas.Updated]:
     """Add to, set or remove fields of a document.
 
@@ -252,7 +256,7 @@ async def patch_document(
     change = change_of(body)
     call.note_read(table, [key])
     await call.log_reads()
-    return await _write(call, query, writer, "update", key, change)
+    return await _write(call, query, writer, proofs, "update", key, change)
 
 
 @ROUTES(
@@ -273,22 +277,23 @@ async def patch_document(
     ),
 )
 async def post_document(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
+    call: Call, query: WriteQuery, bodies: Bodies, writer: Writer, proofs: Proofs
 ) -> WholeAnswer[schemas.Written]:
     """Create a document under a generated key, or under its primary key, which must be unused."""
     ledger, table = call.names
     payload = await bodies.document(call)
     derived = payload_key(writer.store.declaration(ledger, table), payload)
     key = derived or _generated_key(call, writer)
-    response = await _write(call, query, writer, "put", key, payload, must_be_new=derived is not None)
+    response = await _write(call, query, writer, proofs, "put", key, payload, must_be_new=derived is not None)
     response.headers["Location"] = f"/v1/ledgers/{ledger}/tables/{table}/documents/{quote(key, safe='')}"
     return response
 
 
 async def _write(
     call: Call,
-    query: LedgerQuery,
+    query: WriteQuery,
     writer: Writer,
+    proofs: Proofs,
     op: Literal["put", "delete", "update"],
     key: str,
     payload: bytes,
@@ -297,6 +302,7 @@ async def _write(
 ) -> WholeAnswer[Any]:
     """Commit one revision, with the request's preconditions and idempotency key."""
     ledger, table = call.names[:2]
+    check_provable(call, query, [table])
     conditions = write_conditions(call, table, key)
     if must_be_new:
         conditions = (*conditions, Condition(table, key, None, None, "absent"))
@@ -312,8 +318,9 @@ async def _write(
         request_digest=b"" if repeat_key is None else request_digest(call, payload),
         ledger_id=query.wanted_ledger,
     )
+    submit = writer.submitter(is_proved=query.proof)
     command, outcome = await writer.write(
-        draft, stamp(call, writer), context=sent_context(call), turn="shared"
+        draft, stamp(call, writer), context=sent_context(call), turn="shared", submit=submit
     )
     block = committed(writer.accepted(command, outcome))
     version, etag = block.versions[0], None
@@ -322,6 +329,9 @@ async def _write(
     body = written_body(ledger, table, key, version, block.seq, block.tx, block.at)
     if op == "update":
         body = body[:-1] + new_values(writer.store, ledger, block, 0, command.operations[0]) + b"}"
+    if query.proof:
+        proved = await proof_members(call, query, proofs, block, made_by(command, block))
+        body = body[:-1] + proved.revisions[0] + proved.common + b"}"
     response = answer(body, status=201 if version == 0 else 200, etag=etag)
     if block.repeated:
         response.headers[REPLAYED] = "true"
@@ -464,7 +474,7 @@ async def _get_proved(
         proof, shown = _proved(prover, view, table, key, query)
         return proof, shown if isinstance(shown, Problem) else (shown, view)
 
-    shown, encoded = await proofs.document(call.reading(query), query, prove)
+    shown, encoded = await proofs.document(call.reading(query), query, prove, query.since)
     revision, view = shown
     signers = views.store.journal(view.ledger).signers(revision)
     body = document_body(revision, view.seq, encoded, signers, _types_of(view, table, revision, query))
@@ -502,7 +512,7 @@ async def _prove_history(
             return prover.history(table, key, []), _problem(error)
         return prover.history(table, key, shown), (shown, view)
 
-    (shown, view), encoded = await proofs.document(call.reading(query), query, prove)
+    (shown, view), encoded = await proofs.document(call.reading(query), query, prove, query.since)
     return await _history_answer(call, views, shown, view, table, encoded)
 
 

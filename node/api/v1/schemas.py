@@ -29,6 +29,7 @@ from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
 from stele.verify.receipt import Claim
 from stele.wire import cluster, documents, transactions
 from stele.wire.documents import Signers, Types
+from stele.wire.journal import Consistency
 from stele.wire.ledgers import IndexInfo
 from stele.wire.members import Data, Omitted
 from storage.limits import (
@@ -191,17 +192,50 @@ class TableSettings(DeclarationSettings, kw_only=True, frozen=True):
 # --- documents --------------------------------------------------------------------------------
 
 
+BlockInformation = Annotated[Data, Meta(description="With `proof=true`: the block's information.")]
+
+
+class ProvedRevision(transactions.RevisionMade, frozen=True):
+    """With `proof=true`, `proof` proves this version, and an update's `previous` the one before it.
+
+    A put then has `data` if its table may have changed the document.
+    """
+
+    proof: DocumentProof | UnsetType = UNSET
+    previous: DocumentProof | UnsetType = UNSET
+
+
+class ProvedCommitted(transactions.Committed, frozen=True):
+    """A committed transaction, with one entry per operation, in order."""
+
+    revisions: list[ProvedRevision]  # type: ignore[assignment]  # Lists are invariant.
+    info: BlockInformation | UnsetType = UNSET
+    extends: Consistency | UnsetType = UNSET
+
+
+class SessionCommitted(transactions.SessionCommitted, frozen=True):
+    """A committed interactive transaction. Without `seq`, it had no writes and made no block."""
+
+    revisions: list[ProvedRevision]  # type: ignore[assignment]  # Lists are invariant.
+    info: BlockInformation | UnsetType = UNSET
+    extends: Consistency | UnsetType = UNSET
+
+
 class Written(transactions.Written, frozen=True):
-    """A committed put or delete of one document."""
+    """A committed put or delete of one document. The members for proofs are as in a transaction's."""
 
     ledger: Name
+    data: Omitted[Data | None] = None
+    types: Omitted[Types | None] = None
+    proof: DocumentProof | UnsetType = UNSET
+    info: BlockInformation | UnsetType = UNSET
+    extends: Consistency | UnsetType = UNSET
 
 
 class Updated(Written, frozen=True):
     """The response to a committed update. On a retry, `data` is omitted if it has been erased meanwhile."""
 
-    data: Omitted[Data | None] = None
-    types: Omitted[Types | None] = None
+    previous: DocumentProof | UnsetType = UNSET
 
 
 class DocumentAnswer(documents.Document, kw_only=True, frozen=True):
@@ -209,6 +243,7 @@ class DocumentAnswer(documents.Document, kw_only=True, frozen=True):
 
     types: Types | UnsetType = UNSET
     proof: DocumentProof | UnsetType = UNSET  # type: ignore[assignment]  # Clients keep it as JSON.
+    extends: Consistency | UnsetType = UNSET
 
 
 class DocumentReceipt(Claim, kw_only=True):
@@ -269,6 +304,7 @@ class Revisions(msgspec.Struct, kw_only=True, frozen=True):
     read_seq: ReadSeq
     next: str | UnsetType = UNSET
     proof: DocumentProof | UnsetType = UNSET
+    extends: Consistency | UnsetType = UNSET
 
 
 # --- signatures -------------------------------------------------------------------------------

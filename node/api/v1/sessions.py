@@ -38,6 +38,7 @@ from node.api.v1.query_answers import answer_rows, streamed
 from node.api.v1.tables import described_table
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
+from node.api.v1.write_proofs import ProofMembers, WriteQuery, check_provable, proof_members
 from node.config import Config
 from node.ledger.labels import check_unlabelled, written_names
 from node.ledger.reads import Reads
@@ -47,6 +48,7 @@ from node.problems import Problem
 from node.query.messages import Write
 from node.service.authors import principal_in
 from node.service.key_actions import KeyActions
+from node.service.proofs import Proofs
 from node.service.referencing import acted_tables
 from node.service.schema.declaring import CHECK_TIMEOUT_S
 from node.service.stale_values import without_stale_values
@@ -55,6 +57,7 @@ from node.service.statements import Statements
 from node.service.stored_refusals import with_names
 from node.service.views import check_complete
 from node.service.writer import Writer, committed, is_attempt, refusal
+from node.service.written_proofs import Made
 from stele.format.names import table_name
 from stele.format.times import format_time
 from stele.rules.errors import ConstraintViolated
@@ -63,11 +66,11 @@ from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
 from stele.wire.ledgers import TableList
 from stele.wire.postgres import Description, TextRows
-from stele.wire.transactions import PROPOSED_ID, Begun, RevisionMade, SessionCommitted
+from stele.wire.transactions import PROPOSED_ID, Begun
 from storage.errors import TableDropped, TableUnknown
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
-from storage.outcomes import Refused
+from storage.outcomes import Committed, Refused
 from storage.store import Store
 
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/sessions")
@@ -572,8 +575,13 @@ async def roll_back_session(
     ),
 )
 async def commit_session(
-    call: Call, query: LedgerQuery, bodies: Bodies, transactions: OpenTransactions, statements: Statements
-) -> WholeAnswer[SessionCommitted]:
+    call: Call,
+    query: WriteQuery,
+    bodies: Bodies,
+    transactions: OpenTransactions,
+    statements: Statements,
+    proofs: Proofs,
+) -> WholeAnswer[schemas.SessionCommitted]:
     """Commit a transaction, if nothing that it has read has changed since.
 
     A repeated request gets the first answer. After 409 condition-failed, 404 session-unknown or 410
@@ -589,9 +597,11 @@ async def commit_session(
             call.is_postgres = transaction.postgres_now_us is not None
             try:
                 _put_all(call, transaction, body.puts)
+                check_provable(call, query, transaction.tables_written)
             except (Problem, TableUnknown, TableDropped):
                 transactions.sessions.end(tx)
                 raise
+            transaction.is_proved = query.proof
             shown = transaction.view.ledger_id, transaction.read_seq
             is_replay = transaction.key is not None and transaction.key.committed_seq is not None
             outcome = await statements.commit_open(sender, tx, transaction, signed, context)
@@ -603,7 +613,7 @@ async def commit_session(
         if outcome is None:
             raise
     if outcome is None:
-        return answer_struct(SessionCommitted(tx=tx.hex(), revisions=[]))
+        return answer(encode({"tx": tx.hex(), "revisions": []}))
     if isinstance(outcome, Refused):
         problem = refusal(_begin_again(outcome), tx)
         raise with_names(problem, writer.store, call.names[0]) if call.is_postgres else problem
@@ -611,7 +621,9 @@ async def commit_session(
     if not is_replay and not is_attempt(writer.store.journal(call.names[0]).block(seq).commit().tx, tx):
         detail = "another transaction with this idempotency key was committed meanwhile; begin again"
         raise Problem("condition-failed", detail)
-    response = answer(_committed(call, writer.store, seq))
+    block, made = _committed(call, writer.store, seq)
+    proved = await proof_members(call, query, proofs, block, made) if query.proof else None
+    response = answer(_commit_body(block, made, proved or ProofMembers([b""] * len(made))))
     if is_replay:
         response.headers[REPLAYED] = "true"
     return response
@@ -768,8 +780,8 @@ def _begin_again(refused: Refused) -> Refused:
     return Refused("read-too-old", "concurrent transactions have too many conditions; begin again")
 
 
-def _committed(call: Call, store: Store, seq: int) -> bytes:
-    """The JSON of the answer for the transaction in block `seq`.
+def _committed(call: Call, store: Store, seq: int) -> tuple[Committed, list[Made]]:
+    """The transaction in block `seq`, and those of its revisions that the sender may know of.
 
     Raises SessionUnknown for a transaction of another principal.
     """
@@ -791,8 +803,18 @@ def _committed(call: Call, store: Store, seq: int) -> bytes:
     }
     hidden.add(CATALOGUE_TABLE)
     revisions = [
-        RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
+        Made(table_name(leaf.table), leaf.key, leaf.version)
         for leaf in leaves
         if table_name(leaf.table) not in hidden
     ]
-    return encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})
+    return Committed(seq, commit.at, commit.tx, ()), revisions
+
+
+def _commit_body(block: Committed, made: Sequence[Made], proved: ProofMembers) -> bytes:
+    revisions = [
+        b'{"table":%b,"key":%b,"version":%d%b}'
+        % (encode(each.table), encode(each.key), each.version, members)
+        for each, members in zip(made, proved.revisions, strict=True)
+    ]
+    head = encode({"tx": block.tx.hex(), "seq": block.seq, "at": format_time(block.at)})
+    return b'%b,"revisions":[%b]%b}' % (head[:-1], b",".join(revisions), proved.common)

@@ -20,7 +20,9 @@ from node.api.v1 import schemas
 from node.api.v1.approval_views import approved_change, refusal_detail
 from node.api.v1.repeats import as_repeat
 from node.api.v1.updates import change_of, new_values
+from node.api.v1.write_proofs import ProofMembers, WriteQuery, check_provable, made_by, proof_members
 from node.problems import Problem
+from node.service.proofs import Proofs
 from node.service.writer import Writer, committed
 from node.stamps import Stamps
 from stele.format.errors import InvalidName
@@ -62,23 +64,26 @@ ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/transactions")
     ),
 )
 async def post_transaction(
-    call: Call, query: LedgerQuery, bodies: Bodies, writer: Writer
-) -> WholeAnswer[wire.Committed]:
+    call: Call, query: WriteQuery, bodies: Bodies, writer: Writer, proofs: Proofs
+) -> WholeAnswer[schemas.ProvedCommitted]:
     """Write, update and delete several documents in one block, if all conditions are met."""
     wanted, documents, canonical = await bodies.transaction(call, schemas.TransactionBody)
     check_tables(call, [wanted])
+    check_provable(call, query, (each.table for each in wanted.operations))
     repeat_key = idempotency_key(call)
     draft = draft_of(call, query, writer.stamps, wanted, iter(documents), repeat_key, canonical)
     await log_updates(call, [draft])
+    submit = writer.submitter(is_proved=query.proof)
     command, outcome = await writer.write(
-        draft, stamp(call, writer), context=sent_context(call), turn="shared"
+        draft, stamp(call, writer), context=sent_context(call), turn="shared", submit=submit
     )
     if (repeat := as_repeat(call, writer, command, outcome, canonical)) is not None:
         command, outcome = repeat, await writer.submit_prepared(repeat, turn=None)
     block = accepted(writer, command, outcome)
     if (view := writer.view_after(command.ledger, block)) is not None:
         call.ledger_id = view.ledger_id
-    response = answer(committed_body(writer.store, command, block))
+    proved = await proof_members(call, query, proofs, block, made_by(command, block)) if query.proof else None
+    response = answer(committed_body(writer.store, command, block, proved=proved))
     if block.repeated:
         response.headers[REPLAYED] = "true"
     return response
@@ -168,10 +173,17 @@ def accepted(writer: Writer, command: Transact, outcome: Outcome) -> Committed:
     return committed(writer.accepted(command, outcome))
 
 
-def committed_body(store: Store, command: Transact, block: Committed, *, has_values: bool = True) -> bytes:
+def committed_body(
+    store: Store,
+    command: Transact,
+    block: Committed,
+    *,
+    has_values: bool = True,
+    proved: ProofMembers | None = None,
+) -> bytes:
     """The JSON response to a commit (`wire.Committed`): transaction id, block, time and new revisions."""
     revisions = [
-        b'{"table":"%b","key":%b,"version":%d%b}'
+        b'{"table":"%b","key":%b,"version":%d%b%b}'
         % (
             each.table.encode(),
             encode(each.key),
@@ -179,11 +191,13 @@ def committed_body(store: Store, command: Transact, block: Committed, *, has_val
             new_values(store, command.ledger, block, index, each)
             if each.op == "update" and has_values
             else b"",
+            proved.revisions[index] if proved else b"",
         )
         for index, each in enumerate(command.operations)
     ]
     tx, at = block.tx.hex().encode(), format_time(block.at).encode()
-    return b'{"tx":"%b","seq":%d,"at":"%b","revisions":[%b]}' % (tx, block.seq, at, b",".join(revisions))
+    listed, common = b",".join(revisions), proved.common if proved else b""
+    return b'{"tx":"%b","seq":%d,"at":"%b","revisions":[%b]%b}' % (tx, block.seq, at, listed, common)
 
 
 def _operation(

@@ -100,10 +100,12 @@ def _parsed(body: bytes) -> Writes:
 
 
 def _of_ledger(write: SingleWrite, ledger_id: bytes) -> SingleWrite:
-    """Add `?ledger_id=…`, the only valid parameter, to a write's URL, unless the URL has a query string."""
-    if write.target.partition("?")[2]:
+    """Add the parameter `ledger_id` to a write's URL, unless the URL has it."""
+    path, _, query = write.target.partition("?")
+    if "&ledger_id=" in f"&{query}":
         return write
-    return msgspec.structs.replace(write, target=f"{write.target.rstrip('?')}?ledger_id={ledger_id.hex()}")
+    target = f"{path}?ledger_id={ledger_id.hex()}&{query}".removesuffix("&")
+    return msgspec.structs.replace(write, target=target)
 
 
 def _links(writes: list[SingleWrite]) -> list[Link | None]:
