@@ -185,6 +185,11 @@ ASK_AGAIN_TIMES_MAX = 6
 For the newest checkpoint, there is no limit.
 """
 
+WRITE_PROOFS_MAX = 100
+WRITE_PROOFS_SIZE_BYTES_MAX = 4 << 20
+WRITE_PROOFS_TIMEOUT_S = 2.0
+"""The response to a write has no proofs if they would be more, be larger, or take longer."""
+
 COSIGNATURES_TIMEOUT_S = 5.0
 """How long a request for a checkpoint waits for the requested cosignatures."""
 

@@ -85,6 +85,9 @@ _BULK_SIZE_BYTES_MAX = 2 * GROUP_SIZE_BYTES_MAX
 Further commands wait in their stream, so that hundreds of streams take turns.
 """
 
+_SEALED_AMONG_MAX = 8
+"""An entry gets no seal if fewer than one in so many writes want it: seals would slow down the others."""
+
 _CLOCK_POLL_S = 0.01
 """How often a new leader checks whether it has compared its clock with enough other nodes to propose."""
 
@@ -290,7 +293,7 @@ class Committer:
         return outcome
 
     def submit_sealed(self, command: Command) -> asyncio.Future[Outcome]:
-        """As `submit`, and a seal ends the command's Raft entry. The commands of an entry share that seal."""
+        """As `submit`, and a seal ends the command's Raft entry, unless other writes crowd that entry."""
         return self.submit(command, sealed_ledger=command.ledger)
 
     def submit_first(
@@ -581,9 +584,7 @@ class Committer:
                         _Pending(each, None, self._loop.create_future(), math.inf, False, None)
                         for each in added
                     ]
-                # Nobody waits for the outcomes of these seals, so they are not part of the group.
-                ledgers = sorted({item.sealed_ledger for item in group if item.sealed_ledger})
-                encoded += [encode_command(seal) for seal in map(self.seal_of, ledgers) if seal is not None]
+                encoded += self._seals(group)
                 proposed = self._proposer.propose(join_group(encoded, at))
             except (ConsensusError, CommitError) as error:
                 # Nothing of this group was sent. Fail all other commands, too: they would meet the same
@@ -597,6 +598,13 @@ class Committer:
             proposed.add_done_callback(partial(self._applied, self._loop.time()))
             self._on_group(len(encoded), size_bytes)
         self._wake_next_load()
+
+    def _seals(self, group: list[_Pending]) -> list[bytes]:
+        """The seals that end a group's entry. Nobody waits for their outcomes."""
+        ledgers = [item.sealed_ledger for item in group if item.sealed_ledger]
+        if not ledgers or sum(item.documents for item in group) > _SEALED_AMONG_MAX * len(ledgers):
+            return []
+        return [encode_command(seal) for seal in map(self.seal_of, sorted({*ledgers})) if seal is not None]
 
     def _gather(self) -> tuple[list[_Pending], int]:
         """Dequeue the commands for one Raft entry; return them and their total size in bytes.

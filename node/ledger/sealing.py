@@ -33,6 +33,9 @@ _log = structlog.get_logger("node.sealing")
 SEAL_AHEAD_PAUSE_S = 0.001
 """The delay before precomputing the next seal's hashes, so that responses are sent first."""
 
+CROWDED_SEAL_PAUSE_S = 0.025
+"""How long a write whose entry was too crowded for a seal waits before it asks for one."""
+
 SEALED_BY = BY_CLUSTER
 """The author recorded in seal blocks: the cluster itself, because no client writes them."""
 
@@ -93,6 +96,12 @@ class Sealing:
         if sealed is None or sealed.size <= seq:
             raise NotSealed(ledger, seq)
         return sealed
+
+    async def awaited(self, ledger: str, seq: int) -> None:
+        """Give a seal of block `seq` a moment to come without a request. Raises as `covering` does."""
+        ledger_id = self._store.id_of(ledger)
+        if not self._covers(ledger, ledger_id, seq):
+            await self._machine.wait_until(lambda: self._covers(ledger, ledger_id, seq), CROWDED_SEAL_PAUSE_S)
 
     def leadership(self, leads: bool) -> None:
         """Resume sealing ledgers on becoming leader; drop pending requests and timers on stepping down."""

@@ -185,41 +185,26 @@ class Proofs:
         """Call `prove` on the requested ledger state; return (its result, its proof as JSON).
 
         The proof's signed checkpoint covers that state and every erasure that the proof mentions. If `prove`
-        returns a Problem, the Problem is raised with the proof. With `since`, the member `extends` follows
-        the proof's JSON.
+        returns a Problem, the Problem is raised with the proof. With `since`, the member `extends` follows.
         """
-        view: View
-
-        async def covered() -> Sealed:
-            nonlocal view
-            view, sealed = await self.views.proved(reading)
-            return sealed
-
-        ledger = reading.ledger
-        (proof, shown), note, size = await self.proved(ledger, query, covered, lambda by: prove(by, view))
+        (proof, shown), note, size = await self.proved(reading, query, prove)
         encoded = msgspec.json.encode(msgspec.structs.replace(proof, checkpoint=note))
         if isinstance(shown, Problem):
             raise shown.with_proof(encoded)
-        return shown, encoded + self.extends_member(ledger, since, size)
+        extends = self.extension(reading.ledger, since, size)
+        return shown, encoded + (extends and b',"extends":' + extends)
 
     async def proved(
-        self,
-        ledger: str,
-        query: AsksCosignatures,
-        covered: Callable[[], Awaitable[Sealed]],
-        prove: Callable[[Prover], Proved],
+        self, reading: Reading, query: AsksCosignatures, prove: Callable[[Prover, View], Proved]
     ) -> tuple[Proved, str, int]:
-        """Call `prove` as of the newest seal, for which `covered` waits, until its proofs are complete.
-
-        Returns its result, the cosigned checkpoint, and that checkpoint's size.
-        """
-        leaves = PlacedLeaves()
+        """Call `prove` until its proofs are complete; return its result, their checkpoint and its size."""
+        ledger, leaves = reading.ledger, PlacedLeaves()
 
         async def make() -> tuple[tuple[Proved, int], Sealed]:
             while True:
-                sealed = await covered()
+                view, sealed = await self.views.proved(reading)
                 prover = self.prover(ledger, sealed, leaves)
-                proved = prove(prover)
+                proved = prove(prover, view)
                 if prover.unhashed:
                     await leaves.place_all(self.store, ledger, prover.unhashed, self.views.reads)
                 elif prover.uncovered_seq is not None:
@@ -230,19 +215,15 @@ class Proofs:
         (proved, size), note = await self.cosigned(ledger, query, make)
         return proved, note, size
 
-    def extends_member(self, ledger: str, since: int, size: int) -> bytes:
-        """The JSON fragment `,"extends":…` with a consistency proof; empty unless 0 < `since` < `size`."""
-        if not 0 < since < size:
-            return b""
+    def extension(self, ledger: str, since: int, size: int) -> bytes:
+        """The JSON of a consistency proof; empty unless 0 < `since` < `size`."""
         journal = self.store.journal(ledger)
         key = journal.ledger_id, since, size
-        if self._extension[0] != key:
+        if 0 < since < size and self._extension[0] != key:
             path = [node.hex() for node in journal.consistency(since, size)]
-            self._extension = (
-                key,
-                msgspec.json.encode(as_sent(Consistency(since, size, path, journal.departure))),
-            )
-        return b',"extends":' + self._extension[1]
+            proof = Consistency(since, size, path, journal.departure)
+            self._extension = key, msgspec.json.encode(as_sent(proof))
+        return self._extension[1] if 0 < since < size else b""
 
     async def state(self, reading: Reading, query: AsksCosignatures, table: str, key: str) -> DocumentProof:
         """Prove the newest revision under a key, or that there is none."""
@@ -263,7 +244,7 @@ class Proofs:
     ) -> tuple[Proved, str]:
         """Call `make`, and return its result with the cosigned checkpoint of its seal.
 
-        Replicas cosign only the newest seal, so a seal that was soon followed by another may never get all
+        A replica cosigns no seal before one that it has cosigned, so a request may come too late to get all
         cosignatures. Then `make` is called again. Raises Problem (not-cosigned), LedgerUnknown,
         LedgerReplaced, and what `make` raises.
         """

@@ -161,10 +161,6 @@ class Writer:
         command = await self.prepare(draft, stamp, context=context)
         return command, await self.submit_prepared(command, turn=turn, submit=submit)
 
-    def submitter(self, *, is_proved: bool) -> Submit:
-        """How to submit a write. One that is to be proved at once gets a seal in its Raft entry."""
-        return self.committer.submit_sealed if is_proved else self.committer.submit
-
     async def prepare(self, draft: Transact, stamp: Stamp, *, context: bytes) -> Transact:
         """Add the transaction id, the time and the application's context to a draft command.
 
@@ -572,7 +568,7 @@ class Writer:
             for left in reversed(range(COMMIT_ATTEMPTS_MAX)):
                 draft = transaction.draft(principal.name, self.stamps, signed, self.store.view(ledger))
                 stamp = attempt, self.stamps.now_us()
-                submit = self.submitter(is_proved=transaction.is_proved)
+                submit = self.committer.submit_sealed if transaction.is_proved else None
                 command, outcome = await self.write(draft, stamp, context=context, turn=None, submit=submit)
                 is_conflict = isinstance(outcome, Refused) and outcome.reason in CONFLICTS
                 if not (is_conflict and left and refresh and await refresh()):

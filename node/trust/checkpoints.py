@@ -55,8 +55,10 @@ class Tree(NamedTuple):
         return checkpoint_text(self.origin, self.size, self.root)
 
 
-_Signed = dict[bytes, tuple[int, tuple[Ed25519PrivateKey, ...]]]
-"""By ledger id: the size of a tree, and the keys that signed its checkpoint."""
+_Signed = dict[tuple[bytes, int], tuple[Ed25519PrivateKey, ...]]
+"""By ledger id and size of a tree: the keys that signed its checkpoint."""
+
+_SIGNED_REMEMBERED_MAX = 2 * LEDGERS_MAX
 
 
 class Checkpoints:
@@ -76,7 +78,7 @@ class Checkpoints:
         self._key_history = key_history
         self._origins: dict[tuple[str, bytes], str] = {}
         """Cached checkpoint origin lines, by ledger name and id so that no ledger gets another's."""
-        # For each ledger, the newest checkpoint that all these keys have signed.
+        # Recent checkpoints that are on disk. Several of a ledger can wait for cosignatures at once.
         self._signed: _Signed = {}
         # Ledger number and size of checkpoints that may not be on disk yet. They are not served.
         self._on_the_way: set[tuple[int, int]] = set()
@@ -88,9 +90,8 @@ class Checkpoints:
         origin = self._origins.get((info.name, info.id))
         if origin is None:
             if len(self._origins) > 2 * LEDGERS_MAX:
-                # Most of these ledgers were deleted. Both are only caches.
+                # Most of these ledgers were deleted. It is only a cache.
                 self._origins.clear()
-                self._signed.clear()
             origin = f"{self._cluster}/{info.name}"
             if self._store.checkpoints.name_was_used(info.name):
                 origin += f".{info.id.hex()}"
@@ -118,7 +119,7 @@ class Checkpoints:
         made, signed = await self._sign_unstored(trees)
         if made:
             self._store.checkpoints.keep(made)
-        self._signed.update(signed)
+        self._remember(signed)
 
     async def sign_beside(self, trees: Sequence[Tree], sync: Callable[[], Awaitable[None]]) -> None:
         """Sign and store checkpoints without blocking the event loop.
@@ -133,16 +134,21 @@ class Checkpoints:
                 self._store.checkpoints.keep(made, sync=False)
                 await sync()
                 self._on_the_way -= places
-            self._signed.update(signed)
+            self._remember(signed)
+
+    def _remember(self, signed: _Signed) -> None:
+        if len(self._signed) >= _SIGNED_REMEMBERED_MAX:
+            self._signed.clear()
+        self._signed.update(signed)
 
     def _is_signed(self, ledger_id: bytes, size: int) -> bool:
         """Whether this checkpoint is known to be on disk, signed by all the keys that are in use now."""
-        return self._signed.get(ledger_id) == (size, self._log_keys.in_use(self._key_history()))
+        return self._signed.get((ledger_id, size)) == self._log_keys.in_use(self._key_history())
 
     async def _sign_unstored(self, trees: Sequence[Tree]) -> tuple[list[tuple[int, int, str]], _Signed]:
         """Sign checkpoints for `trees`, without storing them. Raises as `sign` does.
 
-        Returns a list of (ledger number, size, signed checkpoint) to store, and {ledger id: (size, keys)}
+        Returns a list of (ledger number, size, signed checkpoint) to store, and {(ledger id, size): keys}
         to add to `_signed` afterwards.
         """
         made: list[tuple[int, int, str]] = []
@@ -161,7 +167,7 @@ class Checkpoints:
             note = self._completed(tree, lines)
             if note is not None:
                 made.append((tree.info.number, tree.size, note))
-            signed[tree.info.id] = tree.size, tuple(signer.private_key for signer in signers)
+            signed[tree.info.id, tree.size] = tuple(signer.private_key for signer in signers)
         return made, signed
 
     def _completed(self, tree: Tree, made: Sequence[str]) -> str | None:
@@ -206,7 +212,7 @@ class Checkpoints:
         `sync` waits until writes are on disk. Raises LedgerReplaced, and as `of_seal` does.
         """
         info = self._info(ledger)
-        if self._signed.get(info.id, (0,))[0] != sealed.size:
+        if (info.id, sealed.size) not in self._signed:
             await self.sign_beside([self.tree(info, sealed.size)], sync)
             self._store.check_identity(ledger, info.id)
         return await self.of_seal(ledger, sealed)

@@ -56,6 +56,9 @@ NOTICES_PER_ROUND_MAX = 32
 EARLY_COSIGNATURES_MAX = 256
 """The most cosignatures to buffer for checkpoints whose blocks this node has not applied yet."""
 
+WANTED_CHECKPOINTS_MAX = 64
+"""The most checkpoints that readers wait for, and that are cosigned although a later seal has followed."""
+
 INCOMPLETE_CHECKPOINTS_MAX = 2_048
 """The most checkpoints for which this node keeps requesting missing cosignatures."""
 
@@ -114,6 +117,7 @@ class Cosigning:
         self._ledgers: dict[bytes, LedgerInfo] = {}
         self._cosigned_with: tuple[str, ...] | None = None
         self._last_wanted: Wanted | None = None
+        self._wanted: deque[Wanted] = deque(maxlen=WANTED_CHECKPOINTS_MAX)
         self._on_change: list[Callable[[], None]] = []
         self.notices_dropped = 0
 
@@ -133,7 +137,13 @@ class Cosigning:
             inbox.popleft()
             self.notices_dropped += 1
         inbox.append(notice)
+        if isinstance(notice, Wanted):
+            self._note_wanted(notice)
         return isinstance(notice, Wanted)
+
+    def _note_wanted(self, wanted: Wanted) -> None:
+        if wanted.size > self._signed.get(wanted.ledger, (0, ()))[0]:
+            self._wanted.append(wanted)
 
     def applied(self) -> bool:
         """Note the ledgers to cosign, and any mismatch with the leader, after a Raft entry is applied.
@@ -344,6 +354,7 @@ class Cosigning:
         """The trees to cosign: the newest of each changed ledger, or of every ledger after a key change.
 
         For the ledger $system, also the tree after each earlier key change that this node has not cosigned.
+        For the others, also those that readers wait for.
         """
         for gone in self._signed.keys() - self._ledgers.keys():
             del self._signed[gone]
@@ -354,10 +365,20 @@ class Cosigning:
             if (info.name in self._touched or present != self._cosigned_with) and self._exists(info):
                 sealed = self._seal_to_cosign(info)
                 if sealed is not None and self._signed.get(info.id) != (sealed.size, present):
-                    skipped = self._vetting.skipped() if info.name == SYSTEM_LEDGER else []
+                    skipped = self._vetting.skipped() if info.name == SYSTEM_LEDGER else self._awaited(info)
                     sizes = [*(size for size in skipped if size < sealed.size), sealed.size]
                     trees += [self._checkpoints.tree(info, size) for size in sizes]
         return trees
+
+    def _awaited(self, info: LedgerInfo) -> list[int]:
+        """The sizes of the seals that readers wait for, after the last one that this process has cosigned.
+
+        While each entry has a seal, the replicas would otherwise seldom cosign the same one.
+        """
+        signed_size, _ = self._signed.get(info.id, (info.size, ()))
+        sizes = {each.size for each in self._wanted if each.ledger == info.id and each.size > signed_size}
+        seals = (self._store.seal_at_or_after(info.name, size) for size in sizes if size < info.size)
+        return sorted({each.size for each in seals if each is not None})
 
     def _seal_to_cosign(self, info: LedgerInfo) -> Sealed | None:
         """The ledger's newest seal (a block that records the state's root), if it is safe to cosign.
@@ -404,6 +425,7 @@ class Cosigning:
         if wanted == self._last_wanted:
             return False
         self._last_wanted = wanted
+        self._note_wanted(wanted)
         self._notify(None, encode_notice(wanted))
         return True
 

@@ -39,12 +39,7 @@ Consistency = Annotated[
 ]
 Limit = Annotated[int, Meta(ge=1, le=limits.PAGE_LIMIT_MAX, description="Rows in a page.")]
 Proof = Annotated[bool, Meta(description="Add a proof against a signed checkpoint.")]
-Since = Annotated[
-    int,
-    Meta(
-        ge=0, le=NUMBER_MAX, description="With a proof, add `extends`: the consistency proof from this size."
-    ),
-]
+Since = Annotated[int, Meta(ge=0, le=NUMBER_MAX, description="Add `extends`, a proof from this tree size.")]
 Cosignatures = Annotated[
     int,
     Meta(
@@ -122,6 +117,13 @@ class LedgerQuery(Query, kw_only=True, frozen=True):
     def wanted_ledger(self) -> bytes:
         """The id that the ledger must have; empty for any."""
         return b"" if self.ledger_id is UNSET else bytes.fromhex(self.ledger_id)
+
+
+class WriteQuery(LedgerQuery, kw_only=True, frozen=True):
+    proof: Proof = False
+    since: Since = 0
+    cosignatures: Cosignatures = 0
+    cosigners: Cosigners = ""
 
 
 class ReadQuery(LedgerQuery, kw_only=True, frozen=True):

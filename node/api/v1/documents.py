@@ -34,6 +34,7 @@ from node.api.edge.parameters import (
     Since,
     Version,
     ViewQuery,
+    WriteQuery,
     table_of,
 )
 from node.api.edge.preconditions import idempotency_key, matches_copy, request_digest, write_conditions
@@ -51,7 +52,7 @@ from node.api.edge.route import (
 from node.api.edge.sender import stamp
 from node.api.v1 import schemas
 from node.api.v1.updates import change_of, new_values
-from node.api.v1.write_proofs import WriteQuery, check_provable, made_by, proof_members
+from node.api.v1.write_proofs import check_provable, with_proofs
 from node.problems import Problem
 from node.service.authors import Authors, Proved
 from node.service.proofs import Proofs, Prover
@@ -318,7 +319,7 @@ async def _write(
         request_digest=b"" if repeat_key is None else request_digest(call, payload),
         ledger_id=query.wanted_ledger,
     )
-    submit = writer.submitter(is_proved=query.proof)
+    submit = writer.committer.submit_sealed if query.proof else None
     command, outcome = await writer.write(
         draft, stamp(call, writer), context=sent_context(call), turn="shared", submit=submit
     )
@@ -329,9 +330,7 @@ async def _write(
     body = written_body(ledger, table, key, version, block.seq, block.tx, block.at)
     if op == "update":
         body = body[:-1] + new_values(writer.store, ledger, block, 0, command.operations[0]) + b"}"
-    if query.proof:
-        proved = await proof_members(call, query, proofs, block, made_by(command, block))
-        body = body[:-1] + proved.revisions[0] + proved.common + b"}"
+    body = await with_proofs(call, query, proofs, body, command.operations)
     response = answer(body, status=201 if version == 0 else 200, etag=etag)
     if block.repeated:
         response.headers[REPLAYED] = "true"

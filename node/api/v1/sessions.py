@@ -20,7 +20,7 @@ from node.api.edge.bodies import Bodies, document_too_large
 from node.api.edge.context import CONTEXT, sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.gate import Gate
-from node.api.edge.parameters import LedgerQuery, Limit
+from node.api.edge.parameters import LedgerQuery, Limit, WriteQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, NDJSON, REPLAYED, Call, Content, Header, Routes
 from node.api.edge.sender import HttpSender, stamp
@@ -38,7 +38,7 @@ from node.api.v1.query_answers import answer_rows, streamed
 from node.api.v1.tables import described_table
 from node.api.v1.transactions import check_names
 from node.api.v1.updates import change_of
-from node.api.v1.write_proofs import ProofMembers, WriteQuery, check_provable, proof_members
+from node.api.v1.write_proofs import check_provable, with_proofs
 from node.config import Config
 from node.ledger.labels import check_unlabelled, written_names
 from node.ledger.reads import Reads
@@ -57,7 +57,6 @@ from node.service.statements import Statements
 from node.service.stored_refusals import with_names
 from node.service.views import check_complete
 from node.service.writer import Writer, committed, is_attempt, refusal
-from node.service.written_proofs import Made
 from stele.format.names import table_name
 from stele.format.times import format_time
 from stele.rules.errors import ConstraintViolated
@@ -66,11 +65,11 @@ from stele.rules.updates import decode_change, updated
 from stele.wire.documents import QueryRows, TransactionDocument, TransactionPage, Types
 from stele.wire.ledgers import TableList
 from stele.wire.postgres import Description, TextRows
-from stele.wire.transactions import PROPOSED_ID, Begun
+from stele.wire.transactions import PROPOSED_ID, Begun, RevisionMade
 from storage.errors import TableDropped, TableUnknown
 from storage.ledger_state import CATALOGUE_TABLE
 from storage.limits import OPERATIONS_PER_TRANSACTION_MAX
-from storage.outcomes import Committed, Refused
+from storage.outcomes import Refused
 from storage.store import Store
 
 ROUTES = Routes("transactions", "/v1/ledgers/{ledger}/sessions")
@@ -621,9 +620,7 @@ async def commit_session(
     if not is_replay and not is_attempt(writer.store.journal(call.names[0]).block(seq).commit().tx, tx):
         detail = "another transaction with this idempotency key was committed meanwhile; begin again"
         raise Problem("condition-failed", detail)
-    block, made = _committed(call, writer.store, seq)
-    proved = await proof_members(call, query, proofs, block, made) if query.proof else None
-    response = answer(_commit_body(block, made, proved or ProofMembers([b""] * len(made))))
+    response = answer(await with_proofs(call, query, proofs, _committed(call, writer.store, seq)))
     if is_replay:
         response.headers[REPLAYED] = "true"
     return response
@@ -780,8 +777,8 @@ def _begin_again(refused: Refused) -> Refused:
     return Refused("read-too-old", "concurrent transactions have too many conditions; begin again")
 
 
-def _committed(call: Call, store: Store, seq: int) -> tuple[Committed, list[Made]]:
-    """The transaction in block `seq`, and those of its revisions that the sender may know of.
+def _committed(call: Call, store: Store, seq: int) -> bytes:
+    """The JSON of the answer for the transaction in block `seq`.
 
     Raises SessionUnknown for a transaction of another principal.
     """
@@ -803,18 +800,8 @@ def _committed(call: Call, store: Store, seq: int) -> tuple[Committed, list[Made
     }
     hidden.add(CATALOGUE_TABLE)
     revisions = [
-        Made(table_name(leaf.table), leaf.key, leaf.version)
+        RevisionMade(table=table_name(leaf.table), key=leaf.key, version=leaf.version)
         for leaf in leaves
         if table_name(leaf.table) not in hidden
     ]
-    return Committed(seq, commit.at, commit.tx, ()), revisions
-
-
-def _commit_body(block: Committed, made: Sequence[Made], proved: ProofMembers) -> bytes:
-    revisions = [
-        b'{"table":%b,"key":%b,"version":%d%b}'
-        % (encode(each.table), encode(each.key), each.version, members)
-        for each, members in zip(made, proved.revisions, strict=True)
-    ]
-    head = encode({"tx": block.tx.hex(), "seq": block.seq, "at": format_time(block.at)})
-    return b'%b,"revisions":[%b]%b}' % (head[:-1], b",".join(revisions), proved.common)
+    return encode({"tx": commit.tx.hex(), "revisions": revisions, "seq": seq, "at": format_time(commit.at)})

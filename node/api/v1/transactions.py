@@ -12,7 +12,7 @@ from node.access.roles import require, require_for_condition
 from node.api.edge.answers import WholeAnswer, answer, answer_struct, encode
 from node.api.edge.bodies import Bodies, document_too_large
 from node.api.edge.context import CONTEXT, sent_context
-from node.api.edge.parameters import LedgerQuery
+from node.api.edge.parameters import LedgerQuery, WriteQuery
 from node.api.edge.preconditions import idempotency_key, request_digest
 from node.api.edge.route import IDEMPOTENCY_KEY, REPLAYED, Call, Routes
 from node.api.edge.sender import stamp
@@ -20,7 +20,7 @@ from node.api.v1 import schemas
 from node.api.v1.approval_views import approved_change, refusal_detail
 from node.api.v1.repeats import as_repeat
 from node.api.v1.updates import change_of, new_values
-from node.api.v1.write_proofs import ProofMembers, WriteQuery, check_provable, made_by, proof_members
+from node.api.v1.write_proofs import check_provable, with_proofs
 from node.problems import Problem
 from node.service.proofs import Proofs
 from node.service.writer import Writer, committed
@@ -73,7 +73,7 @@ async def post_transaction(
     repeat_key = idempotency_key(call)
     draft = draft_of(call, query, writer.stamps, wanted, iter(documents), repeat_key, canonical)
     await log_updates(call, [draft])
-    submit = writer.submitter(is_proved=query.proof)
+    submit = writer.committer.submit_sealed if query.proof else None
     command, outcome = await writer.write(
         draft, stamp(call, writer), context=sent_context(call), turn="shared", submit=submit
     )
@@ -82,8 +82,8 @@ async def post_transaction(
     block = accepted(writer, command, outcome)
     if (view := writer.view_after(command.ledger, block)) is not None:
         call.ledger_id = view.ledger_id
-    proved = await proof_members(call, query, proofs, block, made_by(command, block)) if query.proof else None
-    response = answer(committed_body(writer.store, command, block, proved=proved))
+    body = committed_body(writer.store, command, block)
+    response = answer(await with_proofs(call, query, proofs, body, command.operations))
     if block.repeated:
         response.headers[REPLAYED] = "true"
     return response
@@ -173,17 +173,10 @@ def accepted(writer: Writer, command: Transact, outcome: Outcome) -> Committed:
     return committed(writer.accepted(command, outcome))
 
 
-def committed_body(
-    store: Store,
-    command: Transact,
-    block: Committed,
-    *,
-    has_values: bool = True,
-    proved: ProofMembers | None = None,
-) -> bytes:
+def committed_body(store: Store, command: Transact, block: Committed, *, has_values: bool = True) -> bytes:
     """The JSON response to a commit (`wire.Committed`): transaction id, block, time and new revisions."""
     revisions = [
-        b'{"table":"%b","key":%b,"version":%d%b%b}'
+        b'{"table":"%b","key":%b,"version":%d%b}'
         % (
             each.table.encode(),
             encode(each.key),
@@ -191,13 +184,11 @@ def committed_body(
             new_values(store, command.ledger, block, index, each)
             if each.op == "update" and has_values
             else b"",
-            proved.revisions[index] if proved else b"",
         )
         for index, each in enumerate(command.operations)
     ]
     tx, at = block.tx.hex().encode(), format_time(block.at).encode()
-    listed, common = b",".join(revisions), proved.common if proved else b""
-    return b'{"tx":"%b","seq":%d,"at":"%b","revisions":[%b]%b}' % (tx, block.seq, at, listed, common)
+    return b'{"tx":"%b","seq":%d,"at":"%b","revisions":[%b]}' % (tx, block.seq, at, b",".join(revisions))
 
 
 def _operation(

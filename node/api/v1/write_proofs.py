@@ -8,42 +8,26 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple
+from contextlib import suppress
+from functools import partial
+from typing import Any
 
-import structlog
+from msgspec import Raw, json
 
+from node import limits
 from node.access.roles import require
-from node.api.edge.answers import encode, types_member
+from node.api.edge.answers import encode
 from node.api.edge.failures import problem_of
-from node.api.edge.parameters import Cosignatures, Cosigners, LedgerQuery, Proof, Since
+from node.api.edge.parameters import WriteQuery
 from node.api.edge.route import Call
-from node.service.proofs import Proofs, demand_of
-from node.service.written_proofs import Made, prove_written
-from storage.commands import Transact
-from storage.outcomes import Committed
+from node.problems import Problem
+from node.service.proofs import Proofs, Prover, demand_of
+from node.service.views import Reading
+from stele.rules.value_types import declared_types
+from storage.commands import Operation
+from storage.view import Revision, View
 
-PROVED_REVISIONS_MAX = 100
-PROOFS_SIZE_BYTES_MAX = 4 << 20
-"""A response has no proofs if they, with the documents that they need, would be larger."""
-
-PROOFS_TIMEOUT_S = 2.0
-"""How long the response to a committed write waits for its checkpoint and the cosignatures."""
-
-_log = structlog.get_logger("node.proofs")
-
-
-class WriteQuery(LedgerQuery, kw_only=True, frozen=True):
-    proof: Proof = False
-    since: Since = 0
-    cosignatures: Cosignatures = 0
-    cosigners: Cosigners = ""
-
-
-class ProofMembers(NamedTuple):
-    """JSON members, each with a leading comma: those of each revision, and those of the response."""
-
-    revisions: Sequence[bytes]
-    common: bytes = b""
+Members = dict[str, Any]
 
 
 def check_provable(call: Call, query: WriteQuery, tables: Iterable[str]) -> None:
@@ -54,53 +38,78 @@ def check_provable(call: Call, query: WriteQuery, tables: Iterable[str]) -> None
             require(call.principal, "read", call.names[0], table)
 
 
-def made_by(command: Transact, block: Committed) -> list[Made]:
-    """The revisions that a command's operations have made."""
-    return [
-        Made(each.table, each.key, version, each.payload, is_update=each.op == "update")
-        for each, version in zip(command.operations, block.versions, strict=False)
-    ]
+async def with_proofs(
+    call: Call, query: WriteQuery, proofs: Proofs, body: bytes, sent: Sequence[Operation] = ()
+) -> bytes:
+    """Add the requested proofs to the response to a commit. `sent` has its operations, if known."""
+    if not query.proof:
+        return body
+    response = json.decode(body)
+    try:
+        response["info"] = Raw(proofs.store.journal(call.names[0]).information(response["seq"]))
+        with suppress(TimeoutError):
+            async with asyncio.timeout(limits.WRITE_PROOFS_TIMEOUT_S):
+                await _add_proofs(call, query, proofs, response, sent)
+    except Exception as error:
+        if problem_of(error) is None:
+            raise
+    return encode(response)
 
 
-async def proof_members(
-    call: Call, query: WriteQuery, proofs: Proofs, block: Committed, made: Sequence[Made]
-) -> ProofMembers:
-    """The members that prove the revisions of a committed transaction; only `info` after a failure."""
-    found, information = None, b""
-    if proofs.store.view_if_present(call.names[0], block.seq) is not None:
-        information = b',"info":' + proofs.store.journal(call.names[0]).information(block.seq)
-    if 0 < len(made) <= PROVED_REVISIONS_MAX:
-        try:
-            async with asyncio.timeout(PROOFS_TIMEOUT_S):
-                found = await _members(call, query, proofs, block, made)
-        except Exception as error:
-            if not isinstance(error, TimeoutError) and problem_of(error) is None:
-                raise
-            _log.debug("a write is not proved", ledger=call.names[0], reason=repr(error))
-    revisions, extends = found or ProofMembers([b""] * len(made))
-    return ProofMembers(revisions, information + extends)
+async def _add_proofs(
+    call: Call, query: WriteQuery, proofs: Proofs, response: Members, sent: Sequence[Operation]
+) -> None:
+    ledger, made = call.names[0], response.get("revisions", [response])
+    if len(made) > limits.WRITE_PROOFS_MAX:
+        return
+    check_provable(
+        call, query, {each["table"] for each in made}
+    )  # A repeated commit has no session to check.
 
+    def prove(prover: Prover, _: View) -> list[Members]:
+        found = [_revision(prover.view, each, each["version"]) for each in made]
+        if any(each.tx.hex() != response["tx"] for each in found):
+            raise Problem("not-found", "another table has the name now")
+        updates = [each for each, operation in zip(made, sent, strict=False) if operation.op == "update"]
+        if not prover.place(found + [_revision(prover.view, each, each["version"] - 1) for each in updates]):
+            return []
+        return list(map(partial(_members, prover), made, found, sent or [None] * len(made)))
 
-async def _members(
-    call: Call, query: WriteQuery, proofs: Proofs, block: Committed, made: Sequence[Made]
-) -> ProofMembers | None:
-    ledger = call.names[0]
-    for table in {each.table for each in made}:  # A repeated commit of a session was not checked before.
-        require(call.principal, "read", ledger, table)
-    proved, note, size = await prove_written(proofs, ledger, query, block, made)
-    view, members, size_bytes = proofs.store.view(ledger, size - 1), [], 0
-    for each, (revision, proof, previous) in zip(made, proved, strict=True):
-        proof.checkpoint = note
-        member = b',"proof":' + encode(proof)
-        if previous is not None:
-            previous.checkpoint = note
-            member += b',"previous":' + encode(previous)
-        elif revision.payload and each.may_differ(revision, view):
-            call.note_read(each.table, [each.key])
-            member += b',"data":' + revision.payload + types_member(view, each.table, revision.seq)
-        members.append(member)
-        if (size_bytes := size_bytes + len(member)) > PROOFS_SIZE_BYTES_MAX:
-            break
-    extends = proofs.extends_member(ledger, query.since, size)
+    await proofs.views.sealing.awaited(ledger, response["seq"])
+    reading = Reading(ledger, b"", lambda *_: None, is_strong=False, as_of_seq=response["seq"])
+    added, note, size = await proofs.proved(reading, query, prove)
+    size_bytes = 0
+    for members in added:
+        for name in members.keys() & {"proof", "previous"}:
+            members[name].checkpoint = note
+        if (size_bytes := size_bytes + len(encode(members))) > limits.WRITE_PROOFS_SIZE_BYTES_MAX:
+            return
+    extends = proofs.extension(ledger, query.since, size)
+    for each, members in zip(made, added, strict=True):
+        call.note_read(each["table"], [each["key"]] if "data" in members else ())
     await call.log_reads()
-    return ProofMembers(members, extends) if size_bytes <= PROOFS_SIZE_BYTES_MAX else None
+    for each, members in zip(made, added, strict=True):
+        each.update(members)
+    response.update({"extends": Raw(extends)} if extends else {})
+
+
+def _members(prover: Prover, made: Members, revision: Revision, sent: Operation | None) -> Members:
+    """A revision's proof, and the content without which the client cannot check it."""
+    table, view = made["table"], prover.view
+    members: Members = {"proof": prover.revision(table, revision)}
+    if sent is not None and sent.op == "update":
+        previous = _revision(view, made, revision.version - 1)
+        members["previous"] = prover.revision(table, previous, with_data=True)
+    elif revision.payload and (sent is None or sent.payload != revision.payload):
+        declaration = view.declarations(table).of_revision(revision.seq, view.seq)
+        if sent is not None or declaration is not None:
+            members["data"] = Raw(revision.payload)
+        if (types := declared_types(declaration)) is not None:
+            members["types"] = types
+    return members
+
+
+def _revision(view: View, made: Members, version: int) -> Revision:
+    if (found := view.version(made["table"], made["key"], version)) is None:
+        raise Problem("not-found", "another table has the name now")
+    return found

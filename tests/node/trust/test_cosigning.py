@@ -60,6 +60,33 @@ def world(unnamed: World) -> World:
     return unnamed
 
 
+def test_a_seal_that_a_reader_waits_for_is_cosigned_although_others_have_followed(world):
+    world.write()
+    world.turn()
+    skipped, awaited = world.write(), world.write()
+    leader = world["n0"]
+    leader.cosigning.ask_now(leader.info.id, awaited)
+    for node_id in ("n1", "n2"):
+        world[node_id].cosigning.take("n0", leader.outbox[-1][1])
+    newest = world.write()
+    world.turn()
+    assert (leader.names(skipped), leader.names(awaited), leader.names(newest)) == ([], ALL, ALL)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_no_request_gets_a_smaller_tree_cosigned_after_a_larger_one(world, restarts):
+    skipped, _ = world.write(), world.write()
+    world.turn()
+    asked = world["n1"]
+    if restarts:
+        asked.close()
+        asked.open()
+    asked.cosigning.take("n0", encode_notice(Wanted(asked.info.id, skipped)))
+    world.write()
+    world.turn()
+    assert (asked.names(skipped), asked.names()) == ([], ALL)
+
+
 def test_every_replica_gathers_every_cosignature(world: World) -> None:
     size = world.write()
     world.turn()
