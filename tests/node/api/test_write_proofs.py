@@ -130,14 +130,12 @@ def test_a_repeated_update_proves_an_erasure_and_shows_nothing_that_is_erased(as
 
 
 def test_a_repeat_gets_no_proof_of_another_table_with_the_name(ask):
-    path, key = "/tables/cars/documents/a?proof=true", {"Idempotency-Key": "once"}
-    first = ask("PUT", path, {"n": 0}, key)
+    first = WRITES["session"](ask, "")
     ask("DELETE", "/tables/cars")
     ask("PUT", "/tables/cars")
-    ask("PUT", path, {"n": 0})
-    again = ask("PUT", path, {"n": 0}, key)
-    assert again.keys() == first.keys() - {"proof"}
-    assert again["tx"] == first["tx"]
+    WRITES["session"](ask, "")
+    again = ask("POST", f"/sessions/{first['tx']}/commit?proof=true")
+    assert again["revisions"] == first["revisions"]
 
 
 @pytest.mark.parametrize(
@@ -199,8 +197,8 @@ def test_the_writes_of_a_batch_share_an_entry_a_checkpoint_and_a_consistency_pro
     assert {(size_of(each["proof"]), each["extends"]["to"]) for each in written} == {(19, 19)}
 
 
-def test_a_batch_binds_writes_with_parameters_to_its_ledger(node, unwritten):
-    (refused,) = together(Asker(node, unwritten), ["proof=true"], f"?ledger_id={'0' * 32}")
+def test_a_batch_binds_writes_with_parameters_to_its_ledger(ask):
+    (refused,) = together(ask, ["proof=true"], f"?ledger_id={'0' * 32}")
     assert refused["type"].endswith("ledger-replaced")
 
 
