@@ -12,7 +12,7 @@ import signal
 import socket
 from collections.abc import Awaitable, Callable, Coroutine
 from functools import partial
-from typing import TypeVar, cast
+from typing import TYPE_CHECKING, TypeVar, cast
 
 import structlog
 from aiohttp import web
@@ -52,6 +52,9 @@ from node.upkeep.store_watch import warn_if_peers_are_missing, warn_if_waiting, 
 from node.wiring import Services
 from stele.format.structures import work_out_structures
 from storage.store import Store
+
+if TYPE_CHECKING:
+    from node.fronts import Fronts
 
 DRAIN_TIMEOUT_S = 5.0
 """How long a stopping node accepts connections while requests still arrive, so that load balancers notice."""
@@ -97,6 +100,7 @@ class Node:
         self._installing: asyncio.Task[None] | None = None
         self._http_tls: HttpTls | None
         self.services: Services
+        self.fronts: Fronts | None = None
 
     def _exit(self, error: BaseException) -> None:
         """End the process. Reads only memory, because the store may have failed."""
@@ -141,7 +145,6 @@ class Node:
             await _listening("raft", config.raft_host, config.raft_port, replica.start())
         except BaseException:
             await self.services.forwarder.close()
-            await self.services.console_api.close()
             store.close()
             raise
         if replica.membership.recovered_at:
@@ -158,6 +161,8 @@ class Node:
         if platform.system() == "Darwin":
             _log.warning("on macOS, a power failure can lose acknowledged writes: use Linux in production")
         self._start_background()
+        if not config.is_local:
+            self._start_fronts()
         self._http.count_in(self.services.metrics)
         self._http.answer = self.services.answer
         for alarm in self.services.health.alarms():
@@ -165,6 +170,12 @@ class Node:
         warn_if_waiting(config, replica.membership)
         _tell_systemd("READY=1\nSTATUS=serving")
         _log.info("serving", http=f"{config.http_host}:{config.http_port}", data_dir=str(config.data_dir))
+
+    def _start_fronts(self) -> None:
+        """Serve the console and QLDB's protocol. A local node does so on first use, to start sooner."""
+        from node.fronts import Fronts
+
+        self.fronts = Fronts(self.services)
 
     def _start_background(self) -> None:
         """Start the node's background tasks."""
@@ -198,7 +209,6 @@ class Node:
             "reaching the leader": services.leader_reach.run,
             "sign-in provider": services.provider.run,
             "access control": services.cluster_wide.run,
-            "QLDB jobs": partial(services.qldb_jobs.run, new_idle()),
         }
         for name, work in tasks.items():
             self._background.start(name, work())
@@ -321,7 +331,8 @@ class Node:
         await self._background.stop()
         await services.committer.close(limits.SHUTDOWN_COMMITS_TIMEOUT_S)
         await services.forwarder.close()
-        await services.console_api.close()
+        if self.fronts is not None:
+            await self.fronts.close()
         await services.canonicalizer.close()
         await services.workers.close()
         services.read_log.close()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 
@@ -29,6 +29,7 @@ from node.api.edge.denials import Denials
 from node.api.edge.forward import Forwarder
 from node.api.edge.gate import Gate
 from node.api.edge.leader_reach import LeaderReach
+from node.api.edge.route import Route
 from node.api.edge.router import Router
 from node.api.edge.server import Dispatcher, RequestHandler
 from node.api.edge.web_pages import WebPages
@@ -46,9 +47,6 @@ from node.api.v1.streams import ChangeStreams
 from node.api.v1.writes import Dispatch
 from node.background import Background
 from node.config import ZONE_DEFAULT, Config
-from node.console.own_api import OwnApi
-from node.console.pages import problem_page_for
-from node.console.routes import ROUTES as CONSOLE_ROUTES
 from node.ledger.advisory_locks import AdvisoryLocks
 from node.ledger.applied import AnnouncingMachine, News
 from node.ledger.committer import Committer
@@ -60,19 +58,6 @@ from node.ledger.past import Past
 from node.ledger.reads import Reads
 from node.ledger.sealing import Sealing
 from node.ledger.sessions import Sessions
-from node.qldb.control_plane import Ledgers
-from node.qldb.conversions import Conversions
-from node.qldb.front import Front
-from node.qldb.jobs.run import JobServices
-from node.qldb.jobs.runner import Jobs
-from node.qldb.jobs.table import JobTable
-from node.qldb.lost_commits import LostCommits
-from node.qldb.properties import LedgerProperties
-from node.qldb.routes import ROUTES as QLDB_ROUTES
-from node.qldb.session_api import SessionCommands
-from node.qldb.sessions import DriverSessions
-from node.qldb.statements import DriverStatements
-from node.qldb.strand import Strands
 from node.service.cosigned_answers import CosignedAnswers
 from node.service.proofs import Proofs
 from node.service.query_limits import QueryLimits
@@ -158,11 +143,17 @@ class Services:
             wire(self.config, self.store, self.replica)
         self._wire_services(self.store)
         self._wire_api(self.config, self.store, self.replica)
-        self._wire_qldb(self.writer)
-        self.console_api = OwnApi(self.config, self.node_requests, self.http_tls)
         self.metrics.registry.register(Readings(self._readings))
         self.dispatch = Dispatch()
-        self.answer = self.dispatch.answer = self._dispatcher()
+        self.answer = self.dispatch.answer = self._wire_dispatcher()
+        self.add_routes(ROUTES)
+
+    def add_routes(self, routes: Iterable[Route], *further_parts: object) -> None:
+        """Serve these routes. Their handlers may take the node's parts and `further_parts`."""
+        parts = {type(part): part for part in (*vars(self).values(), *further_parts)} | {Config: self.config}
+        for route in routes:
+            self.dispatcher.router.add(route)
+            self.dispatcher.handlers[route.operation_id] = route.bound(parts)
 
     def _wire_replica(self, config: Config, store: Store) -> None:
         store.machine.check_time = partial(check_time, accepted_until_us=config.erasures_accepted_until_us)
@@ -373,33 +364,11 @@ class Services:
         self.completeness = Completeness(config, gate, leaders_view, replica, store)
         self.openapi_document = OpenApiDocument(ROUTES)
 
-    def _wire_qldb(self, writer: Writer) -> None:
-        front = Front(
-            self.bodies, self.gate, self.aws_credentials, self.replica, self.forwarder, self.denials, writer
-        )
-        strands, conversions = Strands(self.store), Conversions(self.workers)
-        properties, sessions = LedgerProperties(writer), DriverSessions(self.replica)
-        statements = DriverStatements(self.views, writer, self.statements, strands, conversions)
-        lost = LostCommits(self.metrics.qldb_reruns.inc)
-        self.qldb_sessions = SessionCommands(
-            front, self.reads, writer, self.sessions, sessions, statements, conversions, properties, lost
-        )
-        allowed, table = self.config.qldb_destinations, JobTable(writer)
-        services = JobServices(
-            allowed, table, writer, self.past, strands, conversions, self.registry, self.read_log
-        )
-        self.qldb_jobs = Jobs(services, self.replica, self.background)
-        self.qldb_ledgers = Ledgers(
-            front, self.reads, writer, self.deletions, strands, properties, conversions, self.qldb_jobs
-        )
-
-    def _dispatcher(self) -> RequestHandler:
-        routes = (*ROUTES, *CONSOLE_ROUTES, *QLDB_ROUTES)
-        parts = {type(part): part for part in vars(self).values()} | {Config: self.config}
-        dispatcher = Dispatcher(
+    def _wire_dispatcher(self) -> RequestHandler:
+        self.dispatcher = dispatcher = Dispatcher(
             self.config.node_id,
-            Router(routes),
-            {route.operation_id: route.bound(parts) for route in routes},
+            Router(()),
+            {},
             self.replica,
             self.reads,
             self.store,
@@ -411,7 +380,6 @@ class Services:
             self.denials,
             self.read_log,
             self.on_fatal,
-            problem_page_for,
             self.config.is_local,
         )
         return dispatcher if self.tracing is None else self.tracing.traced(dispatcher)

@@ -17,6 +17,7 @@ from stele.cli.process.argument_checks import check_values
 from stele.cli.process.entry import exit_as_signalled
 from stele.cli.process.standard_streams import prepare_streams
 from stele.cli.process.usage_errors import describe_usage
+from stele.common.start_up import import_frozen
 
 COMMANDS = {
     "serve": ("serve_command:serve_app", "Run one node of a cluster until SIGTERM or SIGINT."),
@@ -96,11 +97,16 @@ def main(arguments: Sequence[str] | None = None) -> None:
     or fails). An interrupted command exits with 128 plus the signal.
     """
     prepare_streams()
+    owns_process = arguments is None
     arguments = sys.argv[1:] if arguments is None else arguments
     if os.getpid() == 1:
         signal.signal(signal.SIGTERM, exit_as_signalled)
         if not {"serve", "demo"}.intersection(arguments[:1]):  # A server in a container survives SIGHUP.
             signal.signal(signal.SIGHUP, exit_as_signalled)
+    if owns_process and "serve" in arguments[:1] and set(HELP_FLAGS).isdisjoint(arguments):
+        # Import all that the node serves now: its package may be upgraded while it runs.
+        for module in ("node.app", "node.fronts"):
+            import_frozen(module)
     shows_help = not arguments or arguments[0] in HELP_FLAGS
     try:
         code = (build_app(lists_commands=True) if shows_help else app)(

@@ -135,6 +135,8 @@ class LocalNode(Node):
         except FolderUnusable as error:
             self._on_fatal(error)  # The client starts another node, which tells it the reason.
         self._used_s = time.monotonic()
+        if self.fronts is None and not request.raw_path.startswith("/v1/"):
+            self._start_fronts()
         return await self.services.answer(request)
 
     def _check_store(self) -> None:

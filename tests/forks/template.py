@@ -46,6 +46,8 @@ def import_node(name):
     """Import `steled`, and let its nodes fork their workers too."""
     import_commands("node.cli")
     app = import_module("node.app")
+    if hasattr(app.Node, "_start_fronts"):
+        import_module("node.fronts")
     # Each start would evaluate the same annotations. Older releases lack some of the names below.
     if hasattr(app, "work_out_structures"):
         app.work_out_structures("consensus", "node", "stele", "storage")

@@ -298,7 +298,7 @@ class Route:
         """The handler with its dependencies injected from `parts`, by the types of its parameters.
 
         The handler's first parameters are `call` and, if it has one, `query`. Raises KeyError for a type that
-        node/wiring.py does not provide.
+        `parts` lacks.
         """
         handler, has_query = self.handler, "query" in self.types
         kinds = [kind for name, kind in self.types.items() if name != "return"]

@@ -148,9 +148,9 @@ class Router:
         self._known_whole: dict[tuple[str, str], tuple[Route, tuple[str, ...]]] = {}
         """Caches (route, path parameters) by (method, path), for paths that do not end in a parameter."""
         for route in routes:
-            self._add(route)
+            self.add(route)
 
-    def _add(self, route: Route) -> None:
+    def add(self, route: Route) -> None:
         place = self._root
         for segment in route.path.split("/")[1:]:
             if segment.startswith("{"):

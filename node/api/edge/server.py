@@ -9,7 +9,7 @@ import math
 import os
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import lru_cache
 from time import perf_counter
@@ -91,7 +91,7 @@ class Dispatcher:
 
     node_id: str
     router: Router
-    handlers: Mapping[str, Callable[[Call], Awaitable[Response]]]
+    handlers: dict[str, Callable[[Call], Awaitable[Response]]]
     replica: Replica
     reads: Reads
     store: Store
@@ -103,9 +103,10 @@ class Dispatcher:
     denials: Denials
     read_log: ReadLog
     on_fatal: Callable[[BaseException], None]
-    problem_page: Callable[[Call, Problem], web.Response | None]
     is_local: bool = False
     """Whether the node serves a local folder for `stele.local`. Errors may then list the ledgers' names."""
+
+    problem_page: Callable[[Call, Problem], web.Response | None] = lambda _call, _problem: None
 
     def __post_init__(self) -> None:
         self._in_flight = 0

@@ -11,9 +11,9 @@ from stele import __version__
 from stele.cli.process.argument_checks import check_values
 from stele.cli.process.entry import exit_code_of, run_process
 from stele.cli.process.exits import Exit, complain
-from stele.cli.process.start_up import import_command
 from stele.cli.process.usage_errors import describe_usage
 from stele.common.copies import warning_of_copies
+from stele.common.start_up import import_frozen
 from stele.common.system import IS_UNIX, needs_unix
 
 HELP_FLAGS = ("--help", "-h")
@@ -188,7 +188,7 @@ def _import_and_run(arguments: Sequence[str]) -> int:
         complain(needs_unix(f"`stele {command}`"))
         return Exit.ERROR
     if arguments and arguments[0] in COMMANDS:
-        import_command(f"stele.cli.{COMMANDS[arguments[0]][0].partition(':')[0]}")
+        import_frozen(f"stele.cli.{COMMANDS[arguments[0]][0].partition(':')[0]}")
     return run(arguments)
 
 

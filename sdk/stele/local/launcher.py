@@ -13,10 +13,10 @@ import socket
 import sys
 import time
 from contextlib import suppress
-from importlib import import_module
 
 from stele import __version__
 from stele.common.extras import install_advice
+from stele.common.start_up import import_frozen
 from stele.local.folder import (
     POLL_S,
     READY,
@@ -56,8 +56,10 @@ def _wins_lock(folder: int) -> bool:
 
 
 def _serve(folder: int, new_ledger: str, convert: bool) -> None:
+    # This node opens no TLS connection, and importing aiohttp would parse every authority's certificate.
+    os.environ["SSL_CERT_FILE"] = os.devnull
     try:
-        server = import_module(_SERVER)
+        server = import_frozen(_SERVER)
     except ModuleNotFoundError as error:
         raise FolderUnusable(
             f"a local ledger needs the package stele-server {__version__} ({error}); "

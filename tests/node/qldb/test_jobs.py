@@ -57,7 +57,7 @@ def cars(node):
     ledger = filled(node)
     yield ledger
     ledger.qldb.delete_ledger(Name=ledger.name)
-    jobs = node.node.services.qldb_jobs
+    jobs = node.node.fronts.qldb_jobs
     eventually(lambda: not jobs._tasks, "the jobs of a deleted ledger end")
 
 
@@ -146,7 +146,7 @@ def test_exports_are_bounded(cars, aws, monkeypatch):
     monkeypatch.setattr(limits, "QLDB_EXPORT_RETRY_S_MAX", 0)
     for job in jobs:
         cars.until_export(job, "CANCELLED")
-    table = cars.node.node.services.qldb_jobs.services.table
+    table = cars.node.node.fronts.qldb_jobs.services.table
     monkeypatch.setattr(limits, "QLDB_JOBS_KEPT_MAX", len(table.all()))
     cars.until_export(cars.export(), "CANCELLED")
     assert len(table.all()) == limits.QLDB_JOBS_KEPT_MAX
