@@ -59,6 +59,7 @@ from stele.client.errors import (
     VersionMismatch,
     WriteOnceViolation,
     WritesFailed,
+    WriteUnverified,
 )
 from stele.client.files.local_files import File
 from stele.client.ledger import Ledger
@@ -180,6 +181,7 @@ __all__ = [
     "Invalid",
     "UncheckedReadWarning",
     "LinesRefused",
+    "WriteUnverified",
     "WritesFailed",
     "Unauthenticated",
     "Forbidden",

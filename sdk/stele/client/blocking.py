@@ -238,7 +238,11 @@ class BlockingLedger(Bridged):
 
     @overload
     def transact(
-        self, work: Callable[[BlockingTransaction], T], *, idempotency_key: Key | None = None
+        self,
+        work: Callable[[BlockingTransaction], T],
+        *,
+        idempotency_key: Key | None = None,
+        verify: bool = False,
     ) -> T: ...
 
     @overload
@@ -254,12 +258,12 @@ class BlockingLedger(Bridged):
         """
         if not callable(work):
             return self.write(options.pop("operations", work), **options)
-        key = options.pop("idempotency_key", None)
+        key, verify = options.pop("idempotency_key", None), options.pop("verify", False)
         if options:
             raise TypeError(f"transact with a function takes no {', '.join(options)}")
         with Runs(self._inner._session, None, work) as runs:
             while True:
-                inner: Transaction = self._loop.call(self._inner._next_run(key))
+                inner: Transaction = self._loop.call(self._inner._next_run(key, verify))
                 try:
                     with BlockingTransaction(inner, self._loop) as transaction:
                         with runs.watching(inner):

@@ -19,7 +19,7 @@ from stele.wire.errors import ServerFailed as ServerFailed
 from stele.wire.errors import SteleError as SteleError
 
 if TYPE_CHECKING:
-    from stele.wire.transactions import Committed
+    from stele.wire.transactions import Committed, Written
 
 FOREIGN_SLUG_PREFIX = "http-"
 """Prefix of the error code (slug) for HTTP errors that are not in Stele's format, as in `http-502`."""
@@ -233,12 +233,27 @@ class OutcomeUnknown(Unavailable):
         self._retryable = value
 
 
+class WriteUnverified(SteleError):
+    """A write with `verify=True` was committed, but its proof could not be had or checked.
+
+    `written` is the unverified result, and `__cause__` the reason. The same call with the error's
+    `idempotency_key` verifies the write, and does not write twice.
+    """
+
+    code = "write-unverified"
+    written: Written | Committed | None = None
+
+
 class VerificationFailed(SteleError):
     """The answer does not follow from a trusted checkpoint. Do not use it.
 
     `remembered` and `seen` are the two signed notes that contradict each other, if there are two.
     Keep them: together they are evidence. The message says how they differ.
+
+    After a write with `verify=True`, `written` is what the server has acknowledged. Do not repeat the write.
     """
+
+    written: Written | Committed | None = None
 
     def __init__(self, message: str, *, remembered: str | None = None, seen: str | None = None) -> None:
         if remembered is not None and seen is not None:

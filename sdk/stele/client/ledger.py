@@ -302,7 +302,11 @@ class Ledger:
 
     @overload
     async def transact(
-        self, work: Callable[[Transaction], Awaitable[T]], *, idempotency_key: Key | None = None
+        self,
+        work: Callable[[Transaction], Awaitable[T]],
+        *,
+        idempotency_key: Key | None = None,
+        verify: bool = False,
     ) -> T: ...
 
     @overload
@@ -329,6 +333,9 @@ class Ledger:
         `work` on the state before the first commit, and writes nothing. It returns the result if `work`
         repeats the committed writes, and otherwise raises CommittedEarlier.
 
+        `verify` is as for `write`. It proves the writes, not the reads, and refuses statements that write.
+        Afterwards, the transaction's `committed.revisions` have the receipts.
+
         Raises what `work` raises, and then commits nothing, unless `work` has called `commit`. At the
         timeout, it raises ConditionFailed after a conflict, and Unavailable if no leader has served a whole
         run; neither has committed. OutcomeUnknown, a subclass of Unavailable, leaves that open: without an
@@ -337,8 +344,8 @@ class Ledger:
         """
         if not callable(work):
             return await self.write(options.pop("operations", work), **options)
-        key = options.pop("idempotency_key", None)
+        key, verify = options.pop("idempotency_key", None), options.pop("verify", False)
         if options:
             raise TypeError(f"transact with a function takes no {', '.join(options)}")
         transactions: Transactions = self._parts["Transactions"]
-        return await transactions.transact(work, key)
+        return await transactions.transact(work, key, verify)

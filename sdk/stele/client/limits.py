@@ -26,6 +26,12 @@ QUERY_TIMEOUT_S = 40.0
 PROOFS_AT_ONCE = 16
 """Concurrent requests for proofs while verifying the answer to a query."""
 
+VERIFIED_DOCUMENTS_MAX = 1_000
+"""The most documents in a verified write. Beyond a hundred, each one's proof takes a request."""
+
+VERIFY_GRACE_S = 2.0
+"""How long the check of a committed write may outlast the call's deadline. Less than BRIDGE_GRACE_S."""
+
 IDEMPOTENCY_KEY_DAYS = 30
 """How long a write can be repeated with the key that the client has chosen for it."""
 

@@ -8,6 +8,7 @@ from msgspec import Meta, Raw, field
 
 from stele.wire.approvals import ApprovedChange
 from stele.wire.members import Always, Count, Hex32, Omitted, ReadSeq, Response, Time
+from stele.wire.receipted import Receipted
 
 PROPOSED_ID = "Stele-Proposed-Id"
 """The header with the id that a client wants for the transaction that it opens."""
@@ -26,7 +27,7 @@ def transaction_id(at_us: int, random: int) -> bytes:
     return number.to_bytes(16, "big")
 
 
-class Written(Response, frozen=True):
+class Written(Receipted, frozen=True):
     """A committed put or delete of one document."""
 
     table: str
@@ -44,7 +45,7 @@ class Updated(Written, frozen=True):
     types: Omitted[dict[str, Any] | None] = None
 
 
-class RevisionMade(Response, frozen=True, omit_defaults=True):
+class RevisionMade(Receipted, frozen=True, omit_defaults=True):
     """The revision that an operation has made.
 
     An update has the new document as `data`, unless the request is repeated after an erasure.

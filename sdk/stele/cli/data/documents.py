@@ -15,6 +15,7 @@ from stele.cli.connectors.source_time import NOW, SourceMoment
 from stele.cli.data.key_hints import hinting_at_key, key_hint
 from stele.cli.data.queries import report_erased_count, showing_warnings, value_of
 from stele.cli.data.reverts import revert
+from stele.cli.data.verified_writes import UNPROVED, Proving
 from stele.cli.options.connection import SESSION, Flag, InputArgument, Session, Unverified
 from stele.cli.options.context import Context, assignments, context_of
 from stele.cli.options.signing_keys import AUTHOR, Author
@@ -56,6 +57,7 @@ def put(
     if_version: int | None = None,
     if_absent: Flag = False,
     idempotency_key: str | None = None,
+    proving: Proving = UNPROVED,
     context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
@@ -75,7 +77,7 @@ def put(
     """
     document = read_data(data)
     signer = author.key()
-    with session.open() as client, hinting_at_key(client, ledger, table, key):
+    with proving.client(session, ledger) as client, hinting_at_key(client, ledger, table, key):
         written = (
             client.ledger(ledger, signer=signer)
             .with_context(context_of(context))
@@ -86,9 +88,11 @@ def put(
                 if_version=if_version,
                 if_absent=if_absent,
                 idempotency_key=idempotency_key,
+                verify=proving.is_wanted,
             )
         )
     session.printer().item(written)
+    proving.report(session, written)
 
 
 @document_app.command
@@ -103,6 +107,7 @@ def update(
     remove: Repeated = (),
     if_version: int | None = None,
     idempotency_key: str | None = None,
+    proving: Proving = UNPROVED,
     context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
@@ -124,7 +129,7 @@ def update(
     """
     amounts = assignments("--add", add)
     values = {field: value_of(text) for field, text in assignments("--set", set).items()}
-    with session.open() as client, hinting_at_key(client, ledger, table, key):
+    with proving.client(session, ledger) as client, hinting_at_key(client, ledger, table, key):
         updated = (
             client.ledger(ledger, signer=author.key())
             .with_context(context_of(context))
@@ -136,9 +141,11 @@ def update(
                 remove=remove,
                 if_version=if_version,
                 idempotency_key=idempotency_key,
+                verify=proving.is_wanted,
             )
         )
     session.printer().item(msgspec.structs.replace(updated, types=None))
+    proving.report(session, updated)
 
 
 @document_app.command
@@ -149,6 +156,7 @@ def add(
     /,
     *,
     idempotency_key: str | None = None,
+    proving: Proving = UNPROVED,
     context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
@@ -162,13 +170,14 @@ def add(
     """
     document = read_data(data)
     signer = author.key()
-    with session.open() as client:
+    with proving.client(session, ledger) as client:
         written = (
             client.ledger(ledger, signer=signer)
             .with_context(context_of(context))
-            .add(table, document, idempotency_key=idempotency_key)
+            .add(table, document, idempotency_key=idempotency_key, verify=proving.is_wanted)
         )
     session.printer().item(written)
+    proving.report(session, written)
 
 
 @document_app.command
@@ -220,6 +229,7 @@ def delete(
     *,
     if_version: int | None = None,
     idempotency_key: str | None = None,
+    proving: Proving = UNPROVED,
     context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
@@ -232,13 +242,16 @@ def delete(
         Delete only if the document is at this version.
     """
     signer = author.key()
-    with session.open() as client, hinting_at_key(client, ledger, table, key):
+    with proving.client(session, ledger) as client, hinting_at_key(client, ledger, table, key):
         written = (
             client.ledger(ledger, signer=signer)
             .with_context(context_of(context))
-            .delete(table, key, if_version=if_version, idempotency_key=idempotency_key)
+            .delete(
+                table, key, if_version=if_version, idempotency_key=idempotency_key, verify=proving.is_wanted
+            )
         )
     session.printer().item(written)
+    proving.report(session, written)
 
 
 @document_app.command

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from cyclopts import App
 
-from stele.cli.options.connection import SESSION, InputArgument, Session, Unverified
+from stele.cli.data.verified_writes import Proving
+from stele.cli.options.connection import SESSION, Flag, InputArgument, Session, Unverified
 from stele.cli.options.context import Context, context_of
 from stele.cli.options.signing_keys import AUTHOR, Author
 from stele.cli.process.exits import UsageError
@@ -19,6 +20,7 @@ def transact(
     /,
     *,
     idempotency_key: str | None = None,
+    verify: Flag = False,
     context: Context = (),
     author: Author = AUTHOR,
     session: Session = SESSION,
@@ -33,16 +35,19 @@ def transact(
         {"op": "update", "table", "key", "add": {…}, "set": {…}, "remove": […]}
     idempotency_key
         A repeated transaction with the same key does not write again.
+    verify
+        Verify that the signed journal has the writes. Without a key, trust the server's key on first use.
     """
     body = read_whole(file)
-    signer = author.key()
-    with session.open() as client:
+    signer, proving = author.key(), Proving(verify=verify)
+    with proving.client(session, ledger) as client:
         committed = (
             client.ledger(ledger, signer=signer)
             .with_context(context_of(context))
-            .write_json(body, idempotency_key=idempotency_key)
+            .write_json(body, idempotency_key=idempotency_key, verify=verify)
         )
     session.printer().item(committed)
+    proving.report(session, committed)
 
 
 @transaction_app.command(name="show")

@@ -19,6 +19,7 @@ import msgspec
 
 from stele.client.documents.outside_writes import ReadSet
 from stele.client.documents.reruns import Reruns as Reruns
+from stele.client.documents.sent import Op, Sent
 from stele.client.documents.transaction_state import RunAgain, TransactionState
 from stele.client.documents.updates import change_body, unsignable
 from stele.client.encoding import detached, encode_json, is_model, parameter_members
@@ -56,6 +57,7 @@ from stele.client.models import (
     TransactionDocument,
     key_text,
 )
+from stele.client.proofs.writes import WriteCheck
 from stele.client.results.rows import (
     Rows,
     may_have_long_numbers,
@@ -197,6 +199,9 @@ class Transaction:
 
         It gets the writes' signatures and the statement's inputs, and succeeds only if the writes are equal.
         """
+        self.check: WriteCheck | None = None
+        """Verifies the commit of `transact(verify=True)`."""
+        self._sent: dict[tuple[str, str], Sent] = {}
         self._calling = asyncio.Lock()
         """Serializes writes and statements, because a signed statement takes many requests."""
         self._ledger_path = ledger_path
@@ -298,6 +303,8 @@ class Transaction:
             self._check_no_replay(f"raised {type(error).__name__}", error)
         elif error is None and self.state.phase == "aborted":
             self._check_no_replay("aborted", None)
+        elif error is None and self.check is not None:
+            self.state.committed = await self.check.verified(self.committed, self.state.idempotency_key)
 
     def _check_no_replay(self, what: str, cause: Exception | None) -> None:
         """Raise CommittedEarlier if the idempotency key has already committed a transaction.
@@ -369,13 +376,23 @@ class Transaction:
         if may_buffer:
             self.state.check_usable()
             self._buffered[table, key] = body
-            return
-        async with self._sending:
-            await self._step("PUT", suffix, body, Answer.check_empty)
+        else:
+            async with self._sending:
+                await self._step("PUT", suffix, body, Answer.check_empty)
+        self._note_sent("put", table, key, body)
         if hints is not None:
             hints.writable.add(table)
         if self._sign is not None:
             self._writes[table, key] = Put(table, key, msgspec.Raw(body))
+
+    def _note_sent(self, op: Op, table: str, key: str, body: bytes = b"") -> None:
+        if self.check is not None:
+            self._sent[table, key] = self._sent.get((table, key), Sent(table, key)).followed_by(op, body)
+
+    def _refuse_if_verified(self) -> None:
+        if self.check is not None:
+            detail = "the writes of a statement cannot be verified: use the calls that write one document"
+            raise self.state.spoil(Invalid(detail))
 
     def _may_buffer(self, data: Json, body: bytes) -> bool:
         """Whether a put is small, and certain to be accepted, so that no error comes late."""
@@ -473,7 +490,9 @@ class Transaction:
             async with self._calling:
                 await self._flush((table, key), writes=True)
                 async with self._sending:
-                    return await self._step("PATCH", suffix, body, partial(_document, typed=self._typed))
+                    found = await self._step("PATCH", suffix, body, partial(_document, typed=self._typed))
+                self._note_sent("update", table, key, body)
+                return found
 
     async def delete(self, table: str, key: Key) -> None:
         """Delete a document. Raises NotFound when it does not exist."""
@@ -487,6 +506,7 @@ class Transaction:
         await self._flush((table, key), writes=True)
         async with self._sending:
             await self._step("DELETE", suffix, None, Answer.check_empty)
+        self._note_sent("delete", table, key)
         if self._sign is not None:
             self._writes[table, key] = Delete(table, key)
 
@@ -566,6 +586,7 @@ class Transaction:
         Returns the results of the first statements, and the error of the next one if it has failed.
         """
         with _Call(self.state, writes=True):
+            self._refuse_if_verified()
             await self._flush(writes=True)
             async with self._sending:
                 answer = await self._step("POST", "/statements", encode_json({"statements": bodies}), _whole)
@@ -591,6 +612,8 @@ class Transaction:
     async def _statement(self, members: dict[str, Any], read: Callable[[Answer], T]) -> T:
         statement = members["statement"]
         writes = may_change(statement)
+        if writes:
+            self._refuse_if_verified()
         self.reads.statements.add(statement)
         self._defines = self._defines or (writes and first_word(statement) in DEFINING)
         answer = None if self._id else await self._begin(members if statement else {}, writes=writes)
@@ -729,6 +752,8 @@ class Transaction:
             if not self._id:
                 await self._begin({})
             await self._check_shown_seq()
+            if self.check is not None:
+                self.check.sent = list(self._sent.values())
             members = self._puts()
             if self._sign is not None and self._writes:
                 signed = members["signed"] = await self._signatures(self._sign)
@@ -764,7 +789,7 @@ class Transaction:
         if self._defines:
             request = replace(request, checks_table=True, attempt_timeout_s=QUERY_TIMEOUT_S)
         try:
-            response = await self._send(request)
+            response = await (self._send if self.check is None else self.check.call)(request)
             answer = response.decode(SessionCommitted)
         except SteleError as error:
             if isinstance(error, NotFound | Forbidden) and self._hints is not None:

@@ -17,6 +17,7 @@ from stele.client.encoding import encode_json
 from stele.client.errors import ConditionFailed, Gone, Invalid, NotFound, VerificationFailed
 from stele.client.limits import SIGNATURE_VALID_S, SIGNED_LOOKUPS_MAX
 from stele.client.models import Delete, Json, Key, Operation, key_text
+from stele.client.proofs.writes import WriteCheck
 from stele.client.session import LedgerCopy, LedgerSession, idempotency_key_of
 from stele.client.tables.retention import Retentions
 from stele.client.transport.http import Request
@@ -63,6 +64,7 @@ class SignedWrites:
     async def write_signed(
         self,
         operation: Operation,
+        sender: LedgerSession | WriteCheck,
         *,
         if_version: int | None = None,
         if_absent: bool = False,
@@ -79,12 +81,15 @@ class SignedWrites:
             request = Request(
                 "POST", self._session.path + "/transactions", body=encode_json(body), idempotency_key=key
             )
-            return await self._session.fetch(request, Committed)
+            return await sender.fetch(request, Committed)
 
         made = await (write() if conditions else self.sign_until_current(write))
         self._session.note_written(made.seq)
-        version = made.revisions[0].version
-        return Written(operation.table, key_text(operation.key), version, made.seq, made.tx, made.at)
+        place = operation.table, key_text(operation.key)
+        revision = next(
+            (each for each in made.revisions if (each.table, each.key) == place), made.revisions[0]
+        )
+        return Written(*place, revision.version, made.seq, made.tx, made.at)._with_receipt(revision.receipt)
 
     async def sign_until_current(self, write: Callable[[], Awaitable[Committed]]) -> Committed:
         """Call `write`, which signs and sends a transaction, and retry it after version conflicts.

@@ -7,16 +7,17 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import datetime
 from decimal import Decimal
-from typing import Literal
+from typing import Literal, cast
 
+from msgspec import Raw
 from msgspec.structs import replace
 
 from stele.client.documents.open_transaction import ProvedLookup
-from stele.client.documents.operations import with_encoded_data
 from stele.client.documents.read_conditions import read_from
+from stele.client.documents.sent import Sent
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.updates import change_body, typed_revision, unsignable
-from stele.client.encoding import encode_json, encoded_now
+from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, NotFound, VerificationFailed
 from stele.client.limits import PAGE_SIZE_DEFAULT, PAGE_SIZE_MAX
 from stele.client.models import (
@@ -32,12 +33,12 @@ from stele.client.models import (
     key_text,
 )
 from stele.client.proofs.reads import UNPROVED, Floor, ProvedReads, Question
+from stele.client.proofs.writes import WriteCheck
 from stele.client.results.rows import revision_types_in, typed_document, types_in
 from stele.client.session import LedgerSession, idempotency_key_of, name_and_id
 from stele.client.tables.key_hints import checked_path, hint_at_key
 from stele.client.times import moment_of
 from stele.client.transport.http import Request
-from stele.client.transport.write_order import DocumentName
 from stele.verify.entry import Moment
 from stele.wire.transactions import Updated, Written
 
@@ -59,33 +60,44 @@ class Documents:
         if_version: int | None = None,
         if_absent: bool = False,
         idempotency_key: Key | None = None,
+        verify: bool = False,
     ) -> Written:
         """Write the next revision of a document.
 
-        The write is durable when the call returns: a majority of voters has synced it. It can be proved after
-        the next seal, for which a verified read or a receipt waits.
+        The write is durable when the call returns: a majority of voters has synced it.
+
+        With `verify`, the call also proves that the signed journal has this revision with the content that
+        was sent, not that it is still the current one. The result's `receipt()` then needs no request. It
+        takes a trust policy and the permission to read the table. After the commit, the only errors are
+        VerificationFailed and WriteUnverified.
 
         `if_version`: only if the document is at this version. `if_absent`: only if it does not exist. Raises
         VersionMismatch, Invalid, NotFound (no such table), OutcomeUnknown.
         """
-        return await self._write(Put(table, key, data), if_version, if_absent, idempotency_key)
+        sent = Sent(table, key_text(key), encode_json(data, "data"), if_version=if_version)
+        return await self._write(sent, if_absent, idempotency_key, verify)
 
-    async def add(self, table: str, data: Json, *, idempotency_key: Key | None = None) -> Written:
+    async def add(
+        self, table: str, data: Json, *, idempotency_key: Key | None = None, verify: bool = False
+    ) -> Written:
         """Write a document under a generated key, or under its primary key.
 
         Raises VersionMismatch if a document has that primary key, and as `put`.
         """
+        repeat_key, body = idempotency_key_of(idempotency_key), encode_json(data, "data")
         if self._session.signer is not None:
             # The key is signed, so it is made here: from the idempotency key, so that it can be repeated.
-            repeat_key, data = idempotency_key_of(idempotency_key), encoded_now(data)
-            derived = await self._signing.primary_key(table, data)
-            put = Put(table, derived or hashlib.sha256(repeat_key.encode()).hexdigest()[:32], data)
+            derived = await self._signing.primary_key(table, Raw(body))
+            key = derived or hashlib.sha256(repeat_key.encode()).hexdigest()[:32]
             return await self._signing.write_signed(
-                put, if_absent=derived is not None, idempotency_key=repeat_key
+                Put(table, key, Raw(body)),
+                self._sender(Sent(table, key, body), verify),
+                if_absent=derived is not None,
+                idempotency_key=repeat_key,
             )
-        return await self._send(
-            "POST", self._session.table_path(table) + "/documents", data, {}, idempotency_key
-        )
+        path = self._session.table_path(table) + "/documents"
+        request = Request("POST", path, body=body, idempotency_key=repeat_key)
+        return await self._send(request, Sent(table, None, body), verify)
 
     async def update(
         self,
@@ -97,6 +109,7 @@ class Documents:
         remove: Sequence[str] = (),
         if_version: int | None = None,
         idempotency_key: Key | None = None,
+        verify: bool = False,
     ) -> Updated:
         """Change some fields of a document's newest revision, as `Update`. The result has the new `data`.
 
@@ -107,70 +120,71 @@ class Documents:
         key = key_text(key)
         if self._session.signer is not None:
             raise unsignable()
+        path, body = checked_path(self._session, table, key), change_body(add, set, remove)
         request = Request(
             "PATCH",
-            checked_path(self._session, table, key),
-            body=change_body(add, set, remove),
+            path,
+            body=body,
             headers=_precondition(if_version, False),
             idempotency_key=idempotency_key_of(idempotency_key),
             documents=[(self._session.name, table, key)],
         )
+        sender = self._sender(Sent(table, key, None, (body,), if_version), verify)
         try:
-            updated = await self._session.fetch(request, Updated)
+            updated = await sender.fetch(request, Updated)
         except NotFound as error:
             hint_at_key(error, key)
             raise
         self._session.note_written(updated.seq)
-        return typed_revision(updated) if self._session.typed else updated
+        return typed_revision(updated) if self._session.typed and not verify else updated
 
     async def delete(
-        self, table: str, key: Key, *, if_version: int | None = None, idempotency_key: Key | None = None
+        self,
+        table: str,
+        key: Key,
+        *,
+        if_version: int | None = None,
+        idempotency_key: Key | None = None,
+        verify: bool = False,
     ) -> Written:
-        """Write a revision without data. The document is then Gone; its history stays."""
+        """Write a revision without data. The document is then Gone; its history stays. See `put`."""
+        sent = Sent(table, key_text(key), if_version=if_version)
         try:
-            return await self._write(Delete(table, key), if_version, False, idempotency_key)
+            return await self._write(sent, False, idempotency_key, verify)
         except NotFound as error:
             hint_at_key(error, key)
             raise
 
-    async def _write(
-        self, operation: Put | Delete, if_version: int | None, if_absent: bool, repeat_key: Key | None
-    ) -> Written:
-        key = key_text(operation.key)
-        path = checked_path(self._session, operation.table, key)
-        documents = [(self._session.name, operation.table, key)]
+    async def _write(self, sent: Sent, if_absent: bool, repeat_key: Key | None, verify: bool) -> Written:
+        table, key, body = sent.table, cast(str, sent.key), sent.data
+        path = checked_path(self._session, table, key)
+        documents = [(self._session.name, table, key)]
         if self._session.signer is not None:
-            operation = with_encoded_data(operation)
             async with self._session.transport.write_turn(documents):
                 return await self._signing.write_signed(
-                    operation, if_version=if_version, if_absent=if_absent, idempotency_key=repeat_key
+                    Delete(table, key) if body is None else Put(table, key, Raw(body)),
+                    self._sender(sent, verify),
+                    if_version=sent.if_version,
+                    if_absent=if_absent,
+                    idempotency_key=repeat_key,
                 )
-        method, data = ("PUT", operation.data) if isinstance(operation, Put) else ("DELETE", None)
-        return await self._send(
-            method, path, data, _precondition(if_version, if_absent), repeat_key, documents
-        )
-
-    async def _send(
-        self,
-        method: str,
-        path: str,
-        data: Json | None,
-        headers: dict[str, str],
-        key: Key | None,
-        documents: Sequence[DocumentName] = (),
-    ) -> Written:
-        body = None if data is None else encode_json(data, "data")
         request = Request(
-            method,
+            "DELETE" if body is None else "PUT",
             path,
             body=body,
-            headers=headers,
-            idempotency_key=idempotency_key_of(key),
+            headers=_precondition(sent.if_version, if_absent),
+            idempotency_key=idempotency_key_of(repeat_key),
             documents=documents,
         )
-        written = await self._session.fetch(request, Written)
+        return await self._send(request, sent, verify)
+
+    async def _send(self, request: Request, sent: Sent, verify: bool) -> Written:
+        written = await self._sender(sent, verify).fetch(request, Written)
         self._session.note_written(written.seq)
         return written
+
+    def _sender(self, sent: Sent, verify: bool) -> LedgerSession | WriteCheck:
+        return WriteCheck(self._session, self._reads, [sent]) if verify else self._session
 
     async def get(
         self,

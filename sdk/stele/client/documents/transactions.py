@@ -22,6 +22,7 @@ from stele.client.documents.operations import documents_in, with_encoded_data
 from stele.client.documents.outside_writes import note_keyed_transaction, note_load
 from stele.client.documents.read_conditions import conditions_of, unchecked_read
 from stele.client.documents.reruns import Runs
+from stele.client.documents.sent import sent_in
 from stele.client.documents.signed_writes import SignedWrites
 from stele.client.documents.single import Documents
 from stele.client.documents.unawaited import WatchedTransaction, finished, watch_dropped_coroutines
@@ -30,6 +31,7 @@ from stele.client.encoding import encode_json
 from stele.client.errors import Invalid, SteleError
 from stele.client.models import Condition, Delete, Key, Operation, Put, Read, Update, Write
 from stele.client.proofs.reads import Floor, ProvedReads
+from stele.client.proofs.writes import WriteCheck
 from stele.client.session import LedgerSession, idempotency_key_of
 from stele.client.tables.definitions import Tables
 from stele.client.transport.http import Request
@@ -65,14 +67,17 @@ class Transactions:
     _hints: TransactHints
 
     async def transact(
-        self, work: Callable[[Transaction], Awaitable[T]], idempotency_key: Key | None = None
+        self,
+        work: Callable[[Transaction], Awaitable[T]],
+        idempotency_key: Key | None = None,
+        verify: bool = False,
     ) -> T:
         """Run `work` until its transaction commits; see Ledger.transact."""
         code, lazy_functions = _code_of(work), self._session.transport.lazy_functions
         with Runs(self._session, asyncio.current_task(), work) as runs:
             while True:
                 async with self._session.transport.transaction_turn():
-                    transaction = await self.next_run(idempotency_key)
+                    transaction = await self.next_run(idempotency_key, verify)
                     if code not in lazy_functions or "read_seq" in getattr(code, "co_names", ()):
                         await transaction.prepare_snapshot()
                     try:
@@ -86,13 +91,15 @@ class Transactions:
                         wait_s = runs.wait_s(transaction, error)
                 await asyncio.sleep(wait_s)
 
-    async def next_run(self, idempotency_key: Key | None = None) -> Transaction:
+    async def next_run(self, idempotency_key: Key | None = None, verify: bool = False) -> Transaction:
         """Create the transaction for one attempt of `transact`. If possible, it begins only on first use."""
-        if idempotency_key is not None:
+        if idempotency_key is not None or verify:  # The key in the block shows that a proof is of this call.
             key = idempotency_key_of(idempotency_key)
             transaction = self._open(self._hints, await self._floor())
+            transaction.check = WriteCheck(self._session, self._reads) if verify else None
             await transaction.begin_with_key(key)
-            note_keyed_transaction(transaction.path)
+            if idempotency_key is not None:
+                note_keyed_transaction(transaction.path)
             return transaction
         if self._session.signer is not None or self._hints.needs_snapshot:
             return await self.begin()
@@ -138,6 +145,7 @@ class Transactions:
         reads: Iterable[Read] = (),
         read_seq: int | None = None,
         idempotency_key: Key | None = None,
+        verify: bool = False,
     ) -> Committed:
         """Write several documents in one block.
 
@@ -149,6 +157,8 @@ class Transactions:
         each of these documents must still be as it was read; a read that names no document, or
         `read_seq` alone, raises Invalid. With `conditions`, only those are checked: what an Unchanged
         condition names must not have changed since the oldest read, or since the block `read_seq`.
+
+        `verify` is as for `put`, for up to 1,000 documents. Each entry in `revisions` then has a `receipt()`.
 
         Raises ConditionFailed, LedgerReplaced, Invalid, NotFound, OutcomeUnknown.
 
@@ -167,8 +177,8 @@ class Transactions:
             body["read_seq"] = read_seq
         if self._session.signer is not None:
             encoded = [with_encoded_data(each) for each in signable(body["operations"])]
-            return await self._write_signed_body(body, encoded, idempotency_key)
-        return await self.write_json(encode_json(body), idempotency_key=idempotency_key)
+            return await self._write_signed_body(body, encoded, idempotency_key, verify)
+        return await self.write_json(encode_json(body), idempotency_key=idempotency_key, verify=verify)
 
     async def write_many(self, writes: Iterable[Write]) -> list[Committed]:
         """Commit up to 1,000 independent transactions in one request, each in a block of its own.
@@ -185,21 +195,27 @@ class Transactions:
                 [each if isinstance(each, SteleError) else self._noted(each) for each in found]
             )
 
-    async def write_json(self, body: bytes, *, idempotency_key: Key | None = None) -> Committed:
+    async def write_json(
+        self, body: bytes, *, idempotency_key: Key | None = None, verify: bool = False
+    ) -> Committed:
         """Commit a transaction whose request body is given as JSON text. See `write`."""
         if self._session.signer is not None:
-            return await self._write_signed_body(*_parsed(body), idempotency_key)
-        return await self._write_body(body, idempotency_key, documents_in(self._session.name, body))
+            return await self._write_signed_body(*_parsed(body), idempotency_key, verify)
+        return await self._write_body(body, idempotency_key, verify, documents_in(self._session.name, body))
 
     async def _write_signed_body(
-        self, members: dict[str, Any], operations: Sequence[Operation], idempotency_key: Key | None
+        self,
+        members: dict[str, Any],
+        operations: Sequence[Operation],
+        idempotency_key: Key | None,
+        verify: bool,
     ) -> Committed:
         """Sign `operations` and commit them. `members` are the fields of the request body."""
         key = idempotency_key_of(idempotency_key)
 
         async def write() -> Committed:
             signed = await self._signing.signed_operations([(each, None) for each in operations])
-            return await self._write_body(encode_json({**members, "operations": signed}), key)
+            return await self._write_body(encode_json({**members, "operations": signed}), key, verify)
 
         is_conditional = "conditions" in members or "read_seq" in members
         documents = documents_in(self._session.name, encode_json(members))
@@ -207,12 +223,14 @@ class Transactions:
             return await (write() if is_conditional else self._signing.sign_until_current(write))
 
     async def _write_body(
-        self, body: bytes, idempotency_key: Key | None, documents: Sequence[DocumentName] = ()
+        self, body: bytes, idempotency_key: Key | None, verify: bool, documents: Sequence[DocumentName] = ()
     ) -> Committed:
         key = idempotency_key_of(idempotency_key)
         request = Request(
             "POST", self._session.path + "/transactions", body=body, idempotency_key=key, documents=documents
         )
+        if verify:
+            return await WriteCheck(self._session, self._reads, sent_in(body)).fetch(request, Committed)
         return self._noted(await self._session.fetch(request, Committed))
 
     def _noted(self, committed: Committed) -> Committed:

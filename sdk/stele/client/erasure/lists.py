@@ -352,7 +352,9 @@ class ErasureLists:
         proof = (
             await self._session.get("/proofs/state", dict[str, Any], members | await self._majority())
         ).get("proof")
-        return await self._unchecked_receipt("current" if withhold(proof) else "absence", members, proof)
+        return await self._unchecked_receipt(
+            "absence" if withhold(proof) is None else "current", members, proof
+        )
 
     async def _majority(self) -> dict[str, str]:
         """Query parameters that request cosignatures of a majority of voters, as most policies require."""

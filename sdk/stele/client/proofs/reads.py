@@ -32,12 +32,14 @@ from stele.client.trust.memory import Remembered
 from stele.client.trust.policy import Guard, forget_hint
 from stele.rules.declaration import Declaration
 from stele.rules.revision_types import revision_declaration
+from stele.rules.table import TableEntry
 from stele.rules.value_types import declared_types
 from stele.verify.checkpoint import Checkpoint
 from stele.verify.document import Found, found_in, verify_absence, verify_document
 from stele.verify.entry import Fact, Moment
 from stele.verify.errors import Incomplete, NewerFormat, VerificationError
 from stele.verify.proof import ProofVerifier, Proven
+from stele.wire.journal import Consistency
 
 T = TypeVar("T")
 
@@ -74,6 +76,10 @@ class Floor:
         """Query parameters that request a proof that covers at least block `seq`."""
         return {} if self.seq is None else {"min_seq": str(self.seq)}
 
+    def since_query(self) -> dict[str, str]:
+        """Query parameters that request the consistency proof from the remembered checkpoint."""
+        return {} if self.remembered is None else {"since": self.remembered.note.split("\n", 2)[1]}
+
 
 class _Table(NamedTuple):
     """A table as a proof shows it. It has had its declaration at least from block `since_seq` on."""
@@ -81,10 +87,11 @@ class _Table(NamedTuple):
     id: str | None = None
     declaration: Declaration | None = None
     since_seq: int = 0
+    entry: TableEntry | None = None
 
     @classmethod
     def of(cls, proven: Proven) -> _Table:
-        return cls(proven.table, proven.declaration, proven.entry_seq)
+        return cls(proven.table, proven.declaration, proven.entry_seq, proven.entry)
 
 
 UNPROVED = ("ledger-unknown", "block-unknown")
@@ -125,12 +132,16 @@ class ProvedReads:
         """Return the table's definition as of block `seq`. `later` is its definition then or afterwards."""
         if later.since_seq <= seq:
             return later
+        return await self.table_at(seq, later.id, asked)
+
+    async def table_at(self, seq: int, table_id: str | None, asked: Question) -> _Table:
+        """Read the definition of the table in which block `seq` has a revision of the document."""
         path, moment = self._session.document_path(asked.table, asked.key), Moment(seq=seq)
         query = {"as_of_seq": str(seq), "consistency": "snapshot"}
         _, found = await self._get_with_table(
             path, query, Question(asked.table, asked.key, None, moment), Floor()
         )
-        if found.id != later.id:
+        if found.id != table_id:
             raise VerificationFailed(f"the server shows a revision of {asked} in block {seq}, then denies it")
         return found
 
@@ -156,8 +167,9 @@ class ProvedReads:
         self, path: str, query: dict[str, str], asked: Question, floor: Floor
     ) -> tuple[Document | NotFound, _Table]:
         guard = await self._session.guard()
+        query = query | guard.query() | floor.query() | floor.since_query()
         try:
-            answer = await self._session.call(Request("GET", path, query | guard.query() | floor.query()))
+            answer = await self._session.call(Request("GET", path, query))
         except NotFound as error:
             return error, await self._check_absence(error, asked, floor)
         members = answer.decode(dict[str, Any])
@@ -172,7 +184,8 @@ class ProvedReads:
                 members, verifier, asked.table, asked.key, version=asked.version, moment=asked.moment
             ),
         )
-        await self.admit_covering(guard, note, proven.checkpoint, floor)
+        extends = _converted(members["extends"], Consistency) if "extends" in members else None
+        await self.admit_covering(guard, note, proven.checkpoint, floor, extends)
         return msgspec.structs.replace(document, read_seq=_proved_seq(proven, asked)), _Table.of(proven)
 
     async def check_absence(self, error: NotFound, asked: Question, floor: Floor) -> Declaration | None:
@@ -354,7 +367,14 @@ class ProvedReads:
         error.read_seq = checkpoint.size - 1
         await self.admit_covering(guard, note_of(proof), checkpoint, floor)
 
-    async def admit_covering(self, guard: Guard, note: str, checkpoint: Checkpoint, floor: Floor) -> None:
+    async def admit_covering(
+        self,
+        guard: Guard,
+        note: str,
+        checkpoint: Checkpoint,
+        floor: Floor,
+        extends: Consistency | None = None,
+    ) -> None:
         """Accept and remember a verified checkpoint, unless it is older than `floor`.
 
         Raises Rollback if it is older, and SplitView.
@@ -364,7 +384,7 @@ class ProvedReads:
                 f"the server answers from before block {floor.seq}, which it has acknowledged", seen=note
             )
         guard.id_is_proved = True  # Each proof contains a header with the ledger's id.
-        await guard.admit(note, checkpoint, floor.remembered)
+        await guard.admit(note, checkpoint, floor.remembered, extends)
 
     async def proved_entry(self, table: str, key: str = "-") -> Proven:
         """Prove a table's catalogue entry, even if dropped, and a document's newest revision.
@@ -447,18 +467,17 @@ def with_contents(proof: dict[str, Any], answer: Answer) -> dict[str, Any]:
     return proof
 
 
-def withhold(proof: object) -> bool:
+def withhold(proof: object) -> str | None:
     """Remove the document's salt from a proof that is to omit the content.
 
-    Returns whether the proof shows a put, as opposed to a delete or an absence.
+    Returns the salt, or "" without one, if the proof shows a put. Returns None for a delete or an absence.
     """
     document = proof.get("document") if isinstance(proof, dict) else None
     revision = document.get("revision") if isinstance(document, dict) else None
     leaf = revision.get("leaf") if isinstance(revision, dict) else None
     if not isinstance(revision, dict) or not isinstance(leaf, dict) or leaf.get("op") != "put":
-        return False
-    revision.pop("salt", None)
-    return True
+        return None
+    return str(revision.pop("salt", ""))
 
 
 def _proof_of(answer: Answer) -> dict[str, Any]:

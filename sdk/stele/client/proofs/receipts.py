@@ -214,7 +214,7 @@ class Receipts:
             await self._reads.check_absence(error, Question(table, key), floor)
             raise
         proof = answer.decode(dict[str, Any]).get("proof")
-        kind: Kind = "current" if withhold(proof) else "absence"
+        kind: Kind = "absence" if withhold(proof) is None else "current"
         text, report = await self.checked_receipt(kind, members, proof, floor, data=False)
         _warn_of_other_key(report, key, warn)
         return text
@@ -281,9 +281,7 @@ class Receipts:
         self, kind: Kind, members: dict[str, Any], proof: object, floor: Floor, *, data: bool = True
     ) -> tuple[bytes, ReceiptReport]:
         guard = await self._session.guard()
-        head = Claim(receipt=1, kind=kind, ledger=guard.origin, ledger_id=guard.ledger_id)
-        receipt = {**msgspec.to_builtins(head), **members, "proof": proof}
-        text = msgspec.json.format(msgspec.json.encode(receipt), indent=1)
+        text = _text(kind, guard.origin, guard.ledger_id, members | {"proof": proof})
         note = note_of(proof)
         guard.check_origin(note)
 
@@ -296,9 +294,29 @@ class Receipts:
 
         report = checked("the receipt does not hold", note, verify)
         await self._reads.admit_covering(guard, note, report.checkpoint, floor)
-        for warning in hold_warnings(text):
-            log_warning(warning)
-        return text + b"\n", report
+        return _handed_out(text), report
+
+
+def revision_receipt(
+    origin: str, ledger_id: str, asked: Question, proof: dict[str, Any], salt: str | None, payload: bytes
+) -> bytes:
+    """The receipt of a verified version. A put's `salt` and `payload` were withheld from `proof`."""
+    if salt is not None:
+        revision = proof["document"]["revision"] | {"salt": salt, "data": msgspec.Raw(payload)}
+        proof = proof | {"document": {"revision": revision}}
+    members = {"table": asked.table, "key": asked.key, "version": asked.version, "proof": proof}
+    return _handed_out(_text("revision", origin, ledger_id, members))
+
+
+def _text(kind: Kind, origin: str, ledger_id: str, members: dict[str, Any]) -> bytes:
+    head = Claim(receipt=1, kind=kind, ledger=origin, ledger_id=ledger_id)
+    return msgspec.json.format(msgspec.json.encode(msgspec.to_builtins(head) | members), indent=1)
+
+
+def _handed_out(text: bytes) -> bytes:
+    for warning in hold_warnings(text):
+        log_warning(warning)
+    return text + b"\n"
 
 
 def _history_proof(members: dict[str, Any], answer: Answer) -> dict[str, Any]:

@@ -10,10 +10,10 @@ import shlex
 from collections.abc import Awaitable, Callable
 from copy import copy
 from dataclasses import dataclass, field, replace
-from functools import lru_cache, partial
 from typing import Final
 
 from stele.client.errors import NotFound, NotTrusted, Rollback, ServerFailed, SplitView, VerificationFailed
+from stele.client.trust.extensions import Extensions, fitting, keep
 from stele.client.trust.majority import AWAITED_MAJORITY
 from stele.client.trust.memory import CheckpointMemory, Remembered
 from stele.common.text import NotText, restored
@@ -21,7 +21,6 @@ from stele.local import is_folders_cluster
 from stele.verify.approvals import RequiredSigners
 from stele.verify.checkpoint import Checkpoint, parse_checkpoint
 from stele.verify.errors import VerificationError
-from stele.verify.limits import CHECKPOINTS_CACHED_MAX
 from stele.verify.merkle import verify_consistency
 from stele.verify.note import ED25519, VerifierKey
 from stele.verify.origin import Origin
@@ -268,11 +267,9 @@ class Guard:
         keys = [VerifierKey(self.origin, ED25519, public) for public in spoke]
         self.log: Final = Policy(tuple(dict.fromkeys([*self.given.logs, *keys])))
         """All known keys of the log, without cosigners. Sufficient for checkpoints of the past."""
-        # Each read opens the remembered note twice. The verdict depends only on that note, `log` and
-        # `origin`. Failures are not cached.
-        self._open_cached = lru_cache(CHECKPOINTS_CACHED_MAX)(
-            partial(open_checkpoint, policy=self.log, origin=self.origin)
-        )
+        self._opened: dict[str, Checkpoint] = {}
+        """The last remembered notes, whose signatures need no second check."""
+        self._extensions = Extensions()
         self._memory = memory
         self._fetch = fetch
         self._departure = departure
@@ -340,11 +337,14 @@ class Guard:
         """The size of a remembered checkpoint."""
         return self._open(remembered).size
 
-    async def admit(self, note: str, seen: Checkpoint, floor: Remembered | None) -> None:
+    async def admit(
+        self, note: str, seen: Checkpoint, floor: Remembered | None, extends: Consistency | None = None
+    ) -> None:
         """Check and remember a checkpoint whose signature was verified.
 
         `floor` is the checkpoint remembered when the request was sent; None for an answer that may be stale.
         Answers can arrive out of order, so only a checkpoint older than the floor is a rollback.
+        `extends` is the answer's consistency proof, which saves a request if it has the right sizes.
         Raises Rollback or SplitView with both notes, and SteleError if the server does not answer.
         """
         if floor is not None and cluster_of(floor.note.partition("\n")[0]) != cluster_of(self.origin):
@@ -360,14 +360,22 @@ class Guard:
             if (known := other.newest()) is not None:
                 await other._check_continued(known, note, seen)
         self.former = []
-        while True:
-            known = self.newest()
-            if known is not None and await self._covered(known, self._open(known), note, seen):
-                return
+        known = self.newest()
+        if known is None or self._extensions.needs_no_request(self._open(known), seen, extends):
+            return await self._remember(known, note, seen, extends)
+        async with self._extensions.turn():
+            await self._remember(self.newest(), note, seen, extends)
+
+    async def _remember(
+        self, known: Remembered | None, note: str, seen: Checkpoint, extends: Consistency | None
+    ) -> None:
+        while known is None or not await self._covered(known, self._open(known), note, seen, extends):
             ledger_id = self.ledger_id if self.id_is_proved else ""
             new = Remembered(note, ledger_id, await self._departure_of(note, seen, known))
             if self._memory.replace(self.verifier_key, known, new):
+                keep(self._opened, note, seen)
                 return
+            known = self.newest()
 
     async def _departure_of(self, note: str, seen: Checkpoint, known: Remembered | None) -> Departure | None:
         """Return the journal's size and root when the ledger left this cluster, as the server reports them.
@@ -428,7 +436,10 @@ class Guard:
         return open_checkpoint(note, self.log, self.origin, self.newest())
 
     def _open(self, remembered: Remembered) -> Checkpoint:
-        return self._open_cached(remembered.note)
+        note = remembered.note
+        return self._opened.get(note) or keep(
+            self._opened, note, open_checkpoint(note, self.log, self.origin)
+        )
 
     def _split_advice(self) -> str:
         """Advice for a SplitView error.
@@ -442,7 +453,14 @@ class Guard:
             + forget_hint(Origin.parse(self.origin).ledger, self.verifier_key, self._memory)
         )
 
-    async def _covered(self, remembered: Remembered, known: Checkpoint, note: str, seen: Checkpoint) -> bool:
+    async def _covered(
+        self,
+        remembered: Remembered,
+        known: Checkpoint,
+        note: str,
+        seen: Checkpoint,
+        extends: Consistency | None = None,
+    ) -> bool:
         """Whether checkpoint `known` is at least as new as `seen`. Raises SplitView if they diverge."""
         if known.size == seen.size:
             if known.root != seen.root:
@@ -453,8 +471,10 @@ class Guard:
                 )
             return True
         older, newer = (known, seen) if known.size < seen.size else (seen, known)
+        if (older, newer) in self._extensions.proved:
+            return newer is known
         try:
-            proof = await self._fetch(older.size, newer.size)
+            proof = fitting(extends, older, newer) or await self._fetch(older.size, newer.size)
             path = [bytes.fromhex(text) for text in proof.path]
             verify_consistency(older.size, newer.size, path, older.root, newer.root)
         except ServerFailed as error:  # No evidence of a split view: the server has not answered.
@@ -468,4 +488,5 @@ class Guard:
                 seen=note,
             ) from error
         self._departure = proof.departure
+        keep(self._extensions.proved, (older, newer), None)
         return newer is known
