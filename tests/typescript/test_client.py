@@ -65,6 +65,24 @@ def test_suites_pass_in_nodejs(application):
         run("node", "--test", "--test-reporter=spec", *suites, cwd=application)
 
 
+def test_verified_writes_check_what_was_sent_and_their_receipts_pass_in_python(application):
+    script = """
+        import { connect, trust } from "./support.js";
+        const bank = connect({ trust }).ledger("bank");
+        await bank.createTable("t", { fields: ["d DECIMAL(9, 2)"] });
+        const verify = { verify: true };
+        const made = [await bank.put("t", "k", { d: 1 }, verify), await bank.delete("t", "k", verify)];
+        console.log(JSON.stringify(made.map((each) => each.receipt())));"""
+    with ServedNode(application) as node:
+        policy = prepare(application, node.url)
+        run("node", "--test-reporter=spec", "verified.js", cwd=application)
+        receipts = json.loads(evaluate(application, script))
+    for version, text in enumerate(receipts):
+        (application / "receipt.json").write_text(text)
+        assert stele("verify", application / "receipt.json", "--policy", policy).code == 0
+        assert json.loads(text)["version"] == version
+
+
 def test_a_bundle_for_browsers_follows_outside_writes_where_the_runtime_can(application):
     bundling = ["--bundle", "--minify", "--format=esm", "--platform=browser", "--outfile=bundle.js"]
     run(TOOLS / "esbuild", "stele-ledger", *bundling, cwd=application)
@@ -155,8 +173,11 @@ def test_a_repeat_that_the_node_cannot_compare_may_have_happened(application):
 
 
 @pytest.mark.slow
-def test_an_old_policy_follows_new_keys_and_remembers_them(application):
-    script = """
+@pytest.mark.parametrize("verify", ["false", pytest.param("true", marks=pytest.mark.extended)])
+def test_an_old_policy_follows_new_keys_and_remembers_them(application, verify):
+    script = (
+        f"const verify = {verify};"
+        + """
         import { FileMemory } from "stele-ledger/node";
         import { connect, trust } from "./support.js";
         const routedBy = new Set();
@@ -166,7 +187,9 @@ def test_an_old_policy_follows_new_keys_and_remembers_them(application):
         };
         const bank = connect({ trust, memory: new FileMemory("memory"), fetch: watching }).ledger("bank");
         await bank.createTable("t");
-        console.log((await bank.get("t", (await bank.add("t", {})).key)).verified, ...routedBy);"""
+        const { key } = await bank.add("t", {}, { verify });
+        console.log((await bank.get("t", key)).verified, ...routedBy);"""
+    )
     with Members(application, ["n0"]).running() as members:
         members.settled()
         prepare(application, members.url("n0"))

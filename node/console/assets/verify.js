@@ -2215,7 +2215,7 @@ var ProofVerifier = class _ProofVerifier {
   async checkpoint(note) {
     let checkpoint = this.#checkpoints.get(note);
     if (!checkpoint) {
-      checkpoint = await verifyCheckpoint(note, this.policy, this.origin);
+      checkpoint = verifyCheckpoint(note, this.policy, this.origin);
       if (this.#checkpoints.size >= CHECKPOINTS_CACHED_MAX) this.#checkpoints.clear();
       this.#checkpoints.set(note, checkpoint);
     }

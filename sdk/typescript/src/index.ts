@@ -21,6 +21,7 @@ export {
   Unavailable,
   VerificationFailed,
   VersionMismatch,
+  WriteUnverified,
 } from "./client/errors.js";
 export type { Ledger } from "./client/ledger.js";
 export type { Memory } from "./client/memory.js";

@@ -31,6 +31,8 @@ export class SteleError extends Error {
   idempotencyKey: string | undefined;
   /** Whether the response to an attempt of the same call was lost, or its key was committed earlier. */
   mayHaveHappened = false;
+  /** After a write with `verify`: what the server has acknowledged, without proof. */
+  declare written?: Pick<Committed, "tx" | "seq" | "at">;
 
   constructor(
     code: string,
@@ -155,6 +157,11 @@ export class VerificationFailed extends SteleError {
   override name = "VerificationFailed";
   /** For "rollback" and "split-view": the signed checkpoints to keep as evidence. */
   notes: readonly string[] = [];
+}
+
+/** A write with `verify` was committed, but could not be checked. `cause` is the reason. */
+export class WriteUnverified extends SteleError {
+  override name = "WriteUnverified";
 }
 
 const PROBLEM_PREFIX = "urn:stele:problem:";

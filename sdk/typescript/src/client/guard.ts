@@ -41,7 +41,11 @@ export class Guard {
   readonly #ledger: string;
   readonly #options: ClientOptions;
   readonly #turns = new Semaphore(1);
+  /** The checkpoints that `#newest` is proved to extend. */
+  #admitted = new WeakSet<Checkpoint>();
   #newest: Remembered | undefined;
+  /** Shared, so that it checks the signatures of a checkpoint once. */
+  #verifier: ProofVerifier | undefined;
 
   constructor(ledger: string, keys: Keys, options: ClientOptions) {
     this.#ledger = ledger;
@@ -68,7 +72,10 @@ export class Guard {
           options,
         );
     const origin = this.keys.given.originOf(this.#ledger, String(key).split("+")[0]);
-    return ProofVerifier.create({ policy, origin, ledgerId: id, signers: this.#options.signers ?? [] });
+    const made = await ProofVerifier.create({ policy, origin, ledgerId: id, signers: this.#options.signers });
+    const last = this.#verifier;
+    this.#verifier = last?.policy === policy && last.origin === origin && last.ledgerId === id ? last : made;
+    return this.#verifier;
   }
 
   /** Undefined unless the client demands signatures on the table. */
@@ -78,12 +85,15 @@ export class Guard {
   }
 
   /** Check and remember a checkpoint whose signatures are verified. Responses may arrive out of order. */
-  admit(seen: Remembered, channel: Channel, options: CallOptions): Promise<void> {
+  admit(shown: Checkpoint, ledgerId: string, channel: Channel, options: CallOptions, growth: unknown) {
+    const seen = { origin: shown.origin, size: shown.size, root: shown.root, note: shown.note, ledgerId };
     return this.#turns.run(async () => {
       const stored = await this.#stored(); // Another process or tab may have advanced it.
-      const newest = await later(this.#newest, seen, channel, options);
+      const covering = this.#admitted.has(shown) ? this.#newest : undefined;
+      const newest = covering ?? (await later(this.#newest, seen, channel, options, growth));
       const isOwn = stored?.root === this.#newest?.root;
       this.#newest = isOwn ? newest : await later(stored, newest, channel, options);
+      this.#admitted.add(shown);
       if (this.#newest.size > ((await this.#stored())?.size ?? 0)) {
         await this.#options.memory?.setItem(this.#name, JSON.stringify(this.#newest));
       }
@@ -94,6 +104,7 @@ export class Guard {
     return this.#turns.run(async () => {
       await this.#options.memory?.removeItem(this.#name);
       this.#newest = undefined;
+      this.#admitted = new WeakSet();
     });
   }
 
@@ -106,20 +117,21 @@ export class Guard {
   }
 }
 
-/** The larger of two checkpoints, once it is proved to extend the other. */
+/** The larger of two checkpoints, once it is proved to extend the other. `growth` is a response's `extends`. */
 async function later(
   known: Remembered | undefined,
   seen: Remembered,
   channel: Channel,
   options: CallOptions,
+  growth?: unknown,
 ): Promise<Remembered> {
   if (!known) return seen;
   const [older, newer] = known.size < seen.size ? [known, seen] : [seen, known];
   const request = { path: "/proofs/consistency", query: { from: older.size, to: newer.size } };
   try {
-    const path =
-      older.size === newer.size ? [] : (await channel.call<{ path: unknown }>(request, options)).path;
-    await verifyGrowth(older, newer, listOf<string>(path));
+    let proof = older.size === newer.size ? { ...request.query, path: [] } : Object(growth);
+    if (proof.from !== older.size || proof.to !== newer.size) proof = await channel.call(request, options);
+    await verifyGrowth(older, newer, listOf<string>(proof.path));
   } catch (error) {
     if (![VerificationError, NotFound, Invalid].some((kind) => error instanceof kind)) throw error;
     throw contradiction(

@@ -14,6 +14,7 @@ import {
   tablePath,
 } from "./encoding.js";
 import { Gone, invalid } from "./errors.js";
+import { sentIn } from "./expected.js";
 import type { Guard } from "./guard.js";
 import { withMajority } from "./majority.js";
 import type {
@@ -53,6 +54,7 @@ import type {
 } from "./results.js";
 import { type Transaction, transact } from "./transaction.js";
 import type { Query, Request, WriteRequest } from "./transport.js";
+import { VerifiedWrite } from "./verified-write.js";
 
 const READ_OPTIONS = ["asOf", "asOfSeq", "consistency", "minSeq"] as const;
 const QUERY_OPTIONS = [
@@ -175,7 +177,7 @@ export class Ledger {
   }
 
   async put(table: string, key: string, data: object, options: PutOptions = {}): Promise<Written> {
-    checkOptions(options, "idempotencyKey", "ifVersion", "ifAbsent");
+    checkOptions(options, "idempotencyKey", "verify", "ifVersion", "ifAbsent");
     return this.#write(
       { method: "PUT", path: documentPath(table, key), body: encode(data, "data") },
       options,
@@ -185,7 +187,7 @@ export class Ledger {
 
   /** Write a document under a generated key. */
   async add(table: string, data: object, options: WriteOptions = {}): Promise<Written> {
-    checkOptions(options, "idempotencyKey");
+    checkOptions(options, "idempotencyKey", "verify");
     return this.#write(
       {
         method: "POST",
@@ -204,7 +206,7 @@ export class Ledger {
     update: Update,
     options: ConditionalOptions = {},
   ): Promise<Updated<T>> {
-    checkOptions(options, "idempotencyKey", "ifVersion");
+    checkOptions(options, "idempotencyKey", "verify", "ifVersion");
     return this.#write(
       { method: "PATCH", path: documentPath(table, key), body: encodeBody(update) },
       options,
@@ -214,13 +216,13 @@ export class Ledger {
 
   /** Delete a document. Its history stays. */
   async delete(table: string, key: string, options: ConditionalOptions = {}): Promise<Written> {
-    checkOptions(options, "idempotencyKey", "ifVersion");
+    checkOptions(options, "idempotencyKey", "verify", "ifVersion");
     return this.#write({ method: "DELETE", path: documentPath(table, key) }, options, [{ table, key }]);
   }
 
   /** Commit several operations in one block, with one request. */
   async write(operations: readonly Operation[], options: TransactionOptions = {}): Promise<Committed> {
-    checkOptions(options, "idempotencyKey", "conditions", "readSeq");
+    checkOptions(options, "idempotencyKey", "verify", "conditions", "readSeq");
     const body = encodeBody({ operations, conditions: options.conditions, read_seq: options.readSeq });
     if (options.readSeq !== undefined && !options.conditions?.length)
       throw invalid("readSeq without conditions checks no document: add conditions: [{ table, key }]");
@@ -244,8 +246,8 @@ export class Ledger {
     work: (transaction: Transaction) => T | Promise<T>,
     options: WriteOptions = {},
   ): Promise<T> {
-    checkOptions(options, "idempotencyKey");
-    return transact(this.#channel, work, options);
+    checkOptions(options, "idempotencyKey", "verify");
+    return transact(this.#channel, work, options, this.#verified(options));
   }
 
   /** What became of a transaction, as after OutcomeUnknown. */
@@ -293,22 +295,27 @@ export class Ledger {
     options: PutOptions,
     written: readonly { table: string; key: string }[] = [],
   ): Promise<T> {
-    const idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
+    const verified = this.#verified(options);
+    const idempotencyKey = verified?.idempotencyKey ?? idempotencyKeyOf(options.idempotencyKey);
     const documents = written.map(({ table, key }) => `${this.name}/${table}/${key}`);
-    return resultOf(
-      await this.#channel.write(
-        {
-          expects: "written",
-          targets: written,
-          isConditional: options.ifVersion !== undefined || options.ifAbsent === true,
-          ...request,
-          headers: precondition(options),
-          idempotencyKey,
-          documents,
-        },
-        options,
-      ),
-    );
+    const full: WriteRequest = {
+      expects: "written",
+      targets: written,
+      isConditional: options.ifVersion !== undefined || options.ifAbsent === true,
+      ...request,
+      headers: precondition(options),
+      idempotencyKey,
+      documents,
+      prepare: verified?.prepare,
+    };
+    const response = await this.#channel.write(full, options);
+    if (!verified) return resultOf(response);
+    const { revisions, ...block } = await verified.check(response, sentIn(full));
+    return { ...block, ...(full.expects === "written" ? revisions[0] : { revisions }) } as T;
+  }
+
+  #verified(options: WriteOptions): VerifiedWrite | undefined {
+    return options.verify ? new VerifiedWrite(this.#prover(), options) : undefined;
   }
 
   #prover(awaited?: Query): Prover {

@@ -71,6 +71,8 @@ export interface KeyRange {
 export interface WriteOptions extends CallOptions {
   /** A repeated call with the same key writes once. Random by default. */
   idempotencyKey?: string | undefined;
+  /** Return only when it is proved that the journal has what was sent. Needs a trust policy. */
+  verify?: boolean | undefined;
 }
 
 export interface ConditionalOptions extends WriteOptions {
@@ -87,7 +89,7 @@ export interface TransactionOptions extends WriteOptions {
   readSeq?: number | undefined;
 }
 
-export interface QueryOptions extends ReadOptions, WriteOptions {
+export interface QueryOptions extends ReadOptions, Omit<WriteOptions, "verify"> {
   /** A missing field is an error instead of MISSING. */
   strict?: boolean | undefined;
   /** Prove with a provable index that no row is missing, or throw NotProvable. Needs a trust policy. */

@@ -92,13 +92,13 @@ export async function receipt(
   return receiptText(found.receipt(), warn);
 }
 
-function receiptText(members: JsonObject, warn: (warning: string) => void): string {
+export function receiptText(members: JsonObject, warn: (warning: string) => void): string {
   const warning = holdWarning(members);
   if (warning) warn(warning);
   return `${JSON.stringify(members, null, 1)}\n`;
 }
 
-function readDocument(prover: Prover, table: string, key: string, options: GetOptions) {
+export function readDocument(prover: Prover, table: string, key: string, options: GetOptions) {
   const version = options.version === undefined ? undefined : checkCount(options.version, "version");
   const question = { table, key, version, moment: momentOf(options) };
   const request = { path: documentPath(table, key), query: { ...viewQuery(options), version } };
@@ -119,7 +119,7 @@ function readDocument(prover: Prover, table: string, key: string, options: GetOp
 }
 
 /** The table at the block of a proved revision, given its state at or after that block. */
-async function tableAt(
+export async function tableAt(
   prover: Prover,
   table: string,
   key: string,

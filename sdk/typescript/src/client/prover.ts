@@ -25,15 +25,15 @@ const FOLLOW_KEYS_TIMEOUT_MS = 10_000;
 type Verify<T> = (response: Json | NotFound, verifier: ProofVerifier) => Promise<T>;
 
 export class Prover {
-  readonly #channel: Channel;
-  readonly #guard: Guard;
+  readonly channel: Channel;
+  readonly guard: Guard;
   readonly #awaited: Query | undefined;
 
   /** `awaited` names cosignatures that the policy does not demand. Their absence is not retried. */
   constructor(channel: Channel, guard: Guard, awaited?: Query) {
     this.#awaited = awaited;
-    this.#channel = channel;
-    this.#guard = guard;
+    this.channel = channel;
+    this.guard = guard;
   }
 
   async read<T extends { checkpoint: Checkpoint }>(
@@ -41,7 +41,7 @@ export class Prover {
     options: ReadOptions,
     verify: Verify<T>,
   ): Promise<T> {
-    const send = (full: Request) => this.#channel.call(full, options, parseJson);
+    const send = (full: Request) => this.channel.call(full, options, parseJson);
     const proved = { ...request, query: { ...request.query, proof: "true" } };
     try {
       return await this.#withCurrentKeys(options, (policy) =>
@@ -58,7 +58,7 @@ export class Prover {
     options: ReadOptions,
     verify: Verify<T>,
   ): Promise<T> {
-    const send = (full: Request) => this.#channel.call(full, options, parseJson);
+    const send = (full: Request) => this.channel.call(full, options, parseJson);
     try {
       return await this.#withCurrentKeys(options, (policy) =>
         this.#read(policy, requestOf, options, send, verify, (error) => hasCode(error, "ledger-unknown")),
@@ -80,7 +80,7 @@ export class Prover {
     const close = () => stream?.close();
     const send = async (full: Request) => {
       close();
-      stream = await this.#channel
+      stream = await this.channel
         .open({ ...full, mayEnd: true }, options, silenceMs)
         .catch((cause: unknown) => {
           // The index or table may have been dropped just now, which this route does not prove.
@@ -102,13 +102,13 @@ export class Prover {
   }
 
   signedSinceSeq(table: string): Promise<number | undefined> {
-    return this.#guard.signedSinceSeq(table);
+    return this.guard.signedSinceSeq(table);
   }
 
   /** Missing signatures may mean that keys were replaced. An invalid proof is never retried. */
   async #withCurrentKeys<T>(options: ReadOptions, read: (policy: TrustPolicy) => Promise<T>): Promise<T> {
-    const { transport } = this.#channel;
-    const { keys } = this.#guard;
+    const { transport } = this.channel;
+    const { keys } = this.guard;
     const begunMs = performance.now();
     for (let isFirst = true; ; isFirst = false) {
       const policy = await keys.policy();
@@ -131,7 +131,7 @@ export class Prover {
         );
         if (performance.now() - begunMs > patienceMs) throw refusal;
         if (!isFirst) await sleep(FOLLOW_KEYS_PAUSE_MS, options.signal);
-        await keys.follow(policy, this.#channel, options).catch((failure: unknown) => {
+        await keys.follow(policy, this.channel, options).catch((failure: unknown) => {
           // A NotFound about the ledger of keys would look like the absence of the document.
           throw failure instanceof NotFound ? refusal : failure;
         });
@@ -147,8 +147,8 @@ export class Prover {
     verify: Verify<T>,
     needsProof: (error: NotFound) => boolean = () => true,
   ): Promise<T> {
-    const channel = this.#channel;
-    const known = await this.#guard.newest();
+    const channel = this.channel;
+    const known = await this.guard.newest();
     const isStrong = options.consistency !== "snapshot";
     const minSeq = Math.max(options.minSeq ?? -1, isStrong ? channel.writtenSeq : -1);
     const knownSeq = Math.max((known?.size ?? 0) - 1, channel.writtenSeq);
@@ -157,10 +157,11 @@ export class Prover {
         ? unprovedAbsence(error, options, knownSeq, known)
         : error;
     };
-    const verifier = await this.#guard.verifier(policy, known, channel, options).catch(refuse);
+    const verifier = await this.guard.verifier(policy, known, channel, options).catch(refuse);
     const request = requestOf(verifier);
     const query = {
       ...request.query,
+      since: request.query?.proof ? known?.size : undefined,
       cosigners: policy.cosigners() || undefined,
       ...this.#awaited,
       min_seq: minSeq < 0 ? undefined : minSeq,
@@ -170,12 +171,12 @@ export class Prover {
       error instanceof NotFound && error.problem?.proof ? error : refuse(error),
     );
     const result = await verify(response, verifier);
-    const { origin, size, root, note } = result.checkpoint;
+    const { size, note } = result.checkpoint;
     const floorSeq = Math.max(minSeq, isStrong ? knownSeq : -1);
     if (size <= floorSeq) {
       throw contradiction("rollback", `the response is from before block ${floorSeq}`, known, { note });
     }
-    await this.#guard.admit({ origin, size, root, note, ledgerId: verifier.ledgerId }, channel, options);
+    await this.guard.admit(result.checkpoint, verifier.ledgerId, channel, options, Object(response).extends);
     return result;
   }
 }

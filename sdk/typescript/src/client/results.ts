@@ -68,6 +68,8 @@ export interface Written {
   seq: number;
   tx: string;
   at: string;
+  /** With the option `verify`: JSON text for `verifyReceipt` and `stele verify`. It sends no request. */
+  receipt?: () => string;
 }
 
 export interface Updated<T = Data> extends Written {
@@ -80,7 +82,7 @@ export interface Committed {
   seq: number;
   at: string;
   /** One for each operation. Those of updates have `data`. */
-  revisions: Pick<Updated, "table" | "key" | "version" | "data">[];
+  revisions: Pick<Updated, "table" | "key" | "version" | "data" | "receipt">[];
 }
 
 export interface Outcome {

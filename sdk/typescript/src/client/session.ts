@@ -10,12 +10,14 @@ import {
   TransactionCommitted,
   Unavailable,
 } from "./errors.js";
+import type { Sent } from "./expected.js";
 import type { WriteOptions } from "./options.js";
 import { mayHaveHappened } from "./outcome.js";
 import { ReadSet, type Target } from "./read-set.js";
 import type { Committed } from "./results.js";
 import { Step } from "./step.js";
 import type { Request } from "./transport.js";
+import type { VerifiedWrite } from "./verified-write.js";
 import { Semaphore, soon } from "./waiting.js";
 
 const ABORT_TIMEOUT_MS = 1_000;
@@ -49,6 +51,11 @@ export class Session {
   readonly reads: ReadSet;
   /** What its steps may have written. */
   readonly targets: Target[] = [];
+  /** In a verified transaction, what it has sent, by the paths of the documents. */
+  readonly sent: Map<string, Sent> | undefined;
+  /** What `finish` has verified. */
+  result: Committed | undefined;
+  readonly #verified: VerifiedWrite | undefined;
   readonly #path: string;
   readonly #options: WriteOptions;
   readonly #key: string | undefined;
@@ -59,7 +66,9 @@ export class Session {
   #pending = 0;
   #requests = 0;
 
-  constructor(channel: Channel, begun: Begun, options: WriteOptions) {
+  constructor(channel: Channel, begun: Begun, options: WriteOptions, verified?: VerifiedWrite) {
+    this.#verified = verified;
+    this.sent = verified && new Map();
     this.channel = channel;
     this.tx = begun.committed?.tx ?? begun.session;
     this.first = begun.committed;
@@ -123,7 +132,7 @@ export class Session {
   async run<T>(work: () => Promise<T>): Promise<T> {
     let result: T;
     try {
-      if (this.#key !== this.#options.idempotencyKey)
+      if (this.#key !== (this.#verified ?? this.#options).idempotencyKey)
         throw invalid("the leader ignores the idempotency key of a transaction: upgrade the nodes");
       result = await work();
       await this.#endSteps();
@@ -137,6 +146,12 @@ export class Session {
     this.#state = { name: "in doubt", commit };
     await commit;
     return result;
+  }
+
+  /** Verify the commit, if that was asked for. */
+  async finish(): Promise<void> {
+    if (this.#state.name !== "committed" || !this.sent?.size) return;
+    this.result = await this.#verified?.check(this.#state.committed, this.sent.values());
   }
 
   /** Spoil the transaction if the function has returned without awaiting its steps. */
@@ -179,6 +194,7 @@ export class Session {
           expects: "committed",
           commits: { tx: this.tx, idempotencyKey: this.#key },
           targets: this.targets.length ? this.targets : undefined,
+          prepare: this.sent?.size ? this.#verified?.prepare : undefined,
         },
         this.#options,
       );

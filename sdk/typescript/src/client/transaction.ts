@@ -12,6 +12,7 @@ import {
   tablePath,
 } from "./encoding.js";
 import { ConditionFailed, Conflict, hasCode, invalid, SteleError, VersionMismatch } from "./errors.js";
+import { sentIn } from "./expected.js";
 import type { KeyRange, PutOptions, Update, WriteOptions } from "./options.js";
 import { OutsideWrites } from "./outside-writes.js";
 import { effectOf, queryResult, statementRequest, targetsOf } from "./queries.js";
@@ -19,6 +20,7 @@ import { type Page, paged } from "./reads.js";
 import type { Committed, Data, QueryResult, TransactionDocument } from "./results.js";
 import { type Begun, callsForRerun, Session } from "./session.js";
 import type { Request } from "./transport.js";
+import type { VerifiedWrite } from "./verified-write.js";
 import { abortable, backoffMs, Deadline, sleep } from "./waiting.js";
 
 type Work<T> = (transaction: Transaction) => T | Promise<T>;
@@ -53,6 +55,11 @@ export class Transaction {
   constructor(session: Session) {
     this.id = session.tx;
     this.#session = session;
+  }
+
+  /** With the option `verify`, once `transact` has returned: the block, and the revisions with their receipts. */
+  get committed(): Committed | undefined {
+    return this.#session.result;
   }
 
   /** Throws NotFound, also for a deleted document. */
@@ -121,6 +128,8 @@ export class Transaction {
     return this.#session.step(() => {
       refuseOthers(options);
       const request: Request = { ...statementRequest(statement, parameters), expects: "rows" };
+      if (this.#session.sent && effectOf(statement) !== "nothing")
+        throw invalid("verify cannot check what a statement writes: use put, update and delete");
       const targets = targetsOf(statement);
       this.#session.reads.addStatement(targets);
       if (effectOf(statement) !== "nothing") request.targets = targets;
@@ -135,11 +144,17 @@ export class Transaction {
     const { ifVersion, ifAbsent } = options ?? {};
     if (ifVersion !== undefined) checkCount(ifVersion, "ifVersion");
     return async () => {
+      const { sent } = this.#session;
+      const [earlier, now] = [sent?.get(request.path), sent && sentIn(request)[0]];
+      if (earlier?.data && now?.data === null)
+        throw invalid("verify cannot check the delete of a document that the transaction has put");
       if (ifAbsent || ifVersion !== undefined) await this.#require(table, key, { ifVersion, ifAbsent });
       const result = await (request.method === "PUT"
         ? this.#session.send<T>(request)
         : this.#sendReading<T>(table, key, request));
       this.#written.add(request.path);
+      if (earlier && now?.updates) earlier.updates = [...(earlier.updates ?? []), ...now.updates];
+      else if (now) sent?.set(request.path, now);
       return result;
     };
   }
@@ -189,7 +204,12 @@ function refuseOthers(options: unknown, ...known: string[]): void {
   }
 }
 
-export async function transact<T>(channel: Channel, work: Work<T>, options: WriteOptions): Promise<T> {
+export async function transact<T>(
+  channel: Channel,
+  work: Work<T>,
+  options: WriteOptions,
+  verified?: VerifiedWrite,
+): Promise<T> {
   if (typeof work !== "function")
     throw invalid("transact takes a function: pass a list of operations to write");
   refuseGenerator(work);
@@ -199,21 +219,22 @@ export async function transact<T>(channel: Channel, work: Work<T>, options: Writ
     body: encodeBody({ queues: true }),
     expects: "begun",
   };
-  if (options.idempotencyKey !== undefined) begin.idempotencyKey = idempotencyKeyOf(options.idempotencyKey);
+  const { idempotencyKey } = verified ?? options;
+  if (idempotencyKey !== undefined) begin.idempotencyKey = idempotencyKeyOf(idempotencyKey);
   const deadline = new Deadline(channel.transport.timeoutMs(options), options.signal);
   let outside: OutsideWrites | undefined;
   try {
-    return await channel.transport.transactions.run(async () => {
+    const [result, last] = await channel.transport.transactions.run(async () => {
       for (let runs = 0; ; runs++) {
         const begun = await channel
           .call<Begun>(begin, { ...options, signal: deadline.signal })
           .catch((error: unknown) => {
             throw notCommitted(error, runs);
           });
-        const session = new Session(channel, begun, options);
+        const session = new Session(channel, begun, options, verified);
         outside = new OutsideWrites(channel, outside);
         try {
-          return await runOnce(session, outside, work);
+          return [await runOnce(session, outside, work), session] as const;
         } catch (error) {
           if (!session.mayRunAgain) {
             if (!session.first || options.signal?.aborted) throw error;
@@ -228,6 +249,8 @@ export async function transact<T>(channel: Channel, work: Work<T>, options: Writ
         }
       }
     }, deadline.signal);
+    await last.finish();
+    return result;
   } catch (error) {
     if (error instanceof SteleError && outside?.hasWritten) error.mayHaveHappened = true;
     throw error;

@@ -36,6 +36,8 @@ export interface Request extends Effect {
   method?: "PUT" | "POST" | "PATCH" | "DELETE";
   path: string;
   query?: Query;
+  /** Gives more of the query. It runs once, when the write has its place in the order of calls. */
+  prepare?: (() => Promise<Query>) | undefined;
   headers?: Record<string, string>;
   body?: string;
   expects?: Expected;
@@ -140,6 +142,7 @@ export class Transport {
     const turn = request.documents && this.#order.join(request.documents);
     const call = { request, signal, deadline, untilMs, turn, mayHaveHappened: false, retryAfterMs: 0 };
     try {
+      if (request.prepare) request.query = { ...request.query, ...(await request.prepare()) };
       if (turn?.blockers.size) {
         const result = await this.#inSeries<T>(call, turn);
         if (result !== undefined) return result;

@@ -16,6 +16,7 @@ export interface Field {
   scale?: number | undefined;
   fields?: Field[] | undefined;
   items?: Field | undefined;
+  subtype?: string | undefined;
 }
 
 const nestedField: Shape<Field> = (value, where) => Field(value, where);

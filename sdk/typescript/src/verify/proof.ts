@@ -64,7 +64,7 @@ const readQuestion = openStruct({
 
 /** Verifies proofs in the form of receipts, which contain the documents. */
 export class ProofVerifier {
-  readonly #checkpoints = new Map<string, Checkpoint>();
+  readonly #checkpoints = new Map<string, Promise<Checkpoint>>();
 
   private constructor(
     readonly policy: TrustPolicy,
@@ -82,7 +82,7 @@ export class ProofVerifier {
   async checkpoint(note: string): Promise<Checkpoint> {
     let checkpoint = this.#checkpoints.get(note);
     if (!checkpoint) {
-      checkpoint = await verifyCheckpoint(note, this.policy, this.origin);
+      checkpoint = verifyCheckpoint(note, this.policy, this.origin);
       if (this.#checkpoints.size >= CHECKPOINTS_CACHED_MAX) this.#checkpoints.clear();
       this.#checkpoints.set(note, checkpoint);
     }
