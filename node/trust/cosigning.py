@@ -8,7 +8,7 @@ stored. Writes never wait for any of this.
 from __future__ import annotations
 
 from collections import OrderedDict, deque
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -80,6 +80,7 @@ class Cosigning:
 
     `take` queues a peer's message at any time. Call `round` regularly to process the queue and to cosign.
     `notify(peer_id or None for all, body)` sends a message. `monotonic_s` and `time_s` are clocks.
+    `sign` is like `Checkpoints.sign`.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class Cosigning:
         keys: KeyJournal,
         own: ReplicaKeys,
         *,
+        sign: Callable[[Sequence[Tree]], Awaitable[None]],
         notify: Callable[[str | None, bytes], object],
         monotonic_s: Callable[[], float],
         time_s: Callable[[], float],
@@ -104,6 +106,7 @@ class Cosigning:
         self._checkpoints = checkpoints
         self._keys = keys
         self._own = own
+        self._sign = sign
         self._notify = notify
         self._monotonic_s = monotonic_s
         self._time_s = time_s
@@ -182,21 +185,13 @@ class Cosigning:
         sealed = self._store.sealed(info.name)
         return 0 if sealed is None else len(self._store.checkpoints.cosignatures(info.number, sealed.size))
 
-    def newly_sealed(self) -> list[Tree]:
-        """Return the journal states that currently wait to be cosigned by the next call of `round`."""
-        present = self._present_keys()
-        if not self._touched and present == self._cosigned_with:
-            return []
-        self._ledgers = {info.id: info for info in self._store.ledgers()}
-        return self._uncosigned(present)
-
     # Rounds.
 
     async def round(self) -> None:
         """Handle peers' queued messages, cosign new checkpoints, and request missing cosignatures.
 
-        Yields to the event loop only while an HSM signs. Raises JournalOutvoted when a majority has another
-        journal, and StorageError.
+        Yields to the event loop only while an HSM signs or a slow disk syncs. Raises JournalOutvoted when a
+        majority has another journal, and StorageError.
         """
         self._ledgers = {info.id: info for info in self._store.ledgers()}
         kept = await self._take_notices()
@@ -280,7 +275,7 @@ class Cosigning:
             # A leader can record a former key for this node. It must not seem to have confirmed these keys.
             return 0
         try:
-            await self._checkpoints.sign([tree])
+            await self._sign([tree])
         except LogKeyMissing:
             return 0  # It will be requested again.
         if not self._exists(info):
@@ -314,7 +309,7 @@ class Cosigning:
         touched, self._touched = self._touched, set()
         try:
             # Sync the checkpoints before any cosignature leaves this node.
-            await self._checkpoints.sign(trees)
+            await self._sign(trees)
         except LogKeyMissing:
             self._touched |= touched
             return 0  # /readyz reports it, and the trees stay uncosigned.

@@ -22,7 +22,7 @@ from node.ledger.own_ledgers import SYSTEM_LEDGER
 from node.ledger.reads import Reads
 from node.notices import is_about_disks, is_about_time
 from node.stamps import Stamps
-from node.trust.checkpoints import Checkpoints, Demand, LogKeyMissing
+from node.trust.checkpoints import Checkpoints, Demand
 from node.trust.cosigning import Cosigning
 from node.trust.hardware import failures, sign_with, watch_tokens
 from node.trust.keys.hardware_key_files import outdated_setting
@@ -78,6 +78,7 @@ class Signing:
             self.checkpoints,
             self.keys,
             own,
+            sign=lambda trees: self.checkpoints.sign_beside(trees, self._synced),
             notify=replica.notify,
             monotonic_s=time.monotonic,
             time_s=time.time,
@@ -311,22 +312,11 @@ class Signing:
         while True:
             self._work.clear()
             self._urgent.clear()
-            await self._sign_beside()
             await self.cosigning.round()
             if not self.cosigning.idle:
                 self._work.set()
             await _wait(self._urgent, COSIGNING_PAUSE_S)
             await _wait(self._work, COSIGNING_IDLE_S if self.cosigning.is_complete else COSIGNING_RETRY_S)
-
-    async def _sign_beside(self) -> None:
-        """Sign and store new checkpoints, without blocking the event loop on a slow disk.
-
-        The checkpoints must be on disk before they are cosigned, and the sync takes time.
-        """
-        try:
-            await self.checkpoints.sign_beside(self.cosigning.newly_sealed(), self._synced)
-        except LogKeyMissing:
-            return  # The round handles it, too.
 
     async def _synced(self) -> None:
         """Sync on the event loop if the disk is fast, as the Raft driver does: a thread would cost more."""

@@ -58,6 +58,7 @@ class CosigningNode:
             self.checkpoints,
             self.keys,
             self.own,
+            sign=self.checkpoints.sign,
             notify=lambda peer_id, body: self.outbox.append((peer_id, body)),
             monotonic_s=self._clock,
             time_s=lambda: 1_700_000_000 + self._clock(),
@@ -85,6 +86,9 @@ class CosigningNode:
         sealed = self.store.sealed(LEDGER)
         assert sealed is not None
         return sealed.size
+
+    def newest_trees(self):
+        return [self.checkpoints.tree(self.info, self.sealed_size)]
 
     def gathered(self, size: int | None = None) -> list[Cosignature]:
         return self.store.checkpoints.cosignatures(self.info.number, size or self.sealed_size)

@@ -443,7 +443,7 @@ async def test_a_checkpoint_that_is_not_on_disk_yet_is_not_shown(world: World) -
     async def sync() -> None:
         await on_disk.wait()
 
-    signing = asyncio.ensure_future(node.checkpoints.sign_beside(node.cosigning.newly_sealed(), sync))
+    signing = asyncio.ensure_future(node.checkpoints.sign_beside(node.newest_trees(), sync))
     await asyncio.sleep(0)
     assert node.store.checkpoints.note(node.info.number, size) is not None
     assert size not in dict(node.checkpoints.listed(LEDGER, 0, 10))
@@ -466,7 +466,7 @@ async def test_who_asks_for_a_checkpoint_that_is_on_its_way_gets_it_from_the_dis
     async def sync() -> None:
         await on_disk.wait()
 
-    signing = asyncio.ensure_future(node.checkpoints.sign_beside(node.cosigning.newly_sealed(), sync))
+    signing = asyncio.ensure_future(node.checkpoints.sign_beside(node.newest_trees(), sync))
     await asyncio.sleep(0)
     synced: list[bool] = []
     write = node.store.engine.write
@@ -493,7 +493,7 @@ async def test_a_reader_and_the_cosigning_task_share_one_sync(world: World) -> N
         syncs.append(1)
         await on_disk.wait()
 
-    signing = asyncio.create_task(node.checkpoints.sign_beside(node.cosigning.newly_sealed(), sync))
+    signing = asyncio.create_task(node.checkpoints.sign_beside(node.newest_trees(), sync))
     reading = asyncio.create_task(node.checkpoints.of_seal_beside(LEDGER, sealed, sync))
     await asyncio.sleep(0)
     assert not reading.done()
