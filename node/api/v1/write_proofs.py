@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from functools import partial
+from itertools import zip_longest
 from typing import Any
 
 from msgspec import Raw, json
@@ -73,7 +73,7 @@ async def _add_proofs(
         updates = [each for each, operation in zip(made, sent, strict=False) if operation.op == "update"]
         if not prover.place(found + [_revision(prover.view, each, each["version"] - 1) for each in updates]):
             return []
-        return list(map(partial(_members, prover), made, found, sent or [None] * len(made)))
+        return [_members(prover, *each) for each in zip_longest(made, found, sent)]
 
     await proofs.views.sealing.awaited(ledger, response["seq"])
     reading = Reading(ledger, b"", lambda *_: None, is_strong=False, as_of_seq=response["seq"])
