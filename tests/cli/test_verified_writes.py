@@ -18,7 +18,7 @@ def test_a_write_saves_a_receipt_that_verifies(words, stele, ledger, policy, tmp
     )
     assert done.code == 0, done.err
     assert json.loads(file.read_bytes())["version"] == done.json["version"]
-    assert stele("verify", "--file", file, "--policy", policy).code == 0
+    assert stele("verify", file, "--policy", policy).code == 0
 
 
 def test_a_transaction_is_verified_on_first_use(stele, ledger, tmp_path):

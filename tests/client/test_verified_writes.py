@@ -11,12 +11,13 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 import stele.verify.checkpoint
 import stele.verify.proof
+from node.ledger.own_ledgers import SYSTEM_LEDGER
+from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log, rotate_replica
 from stele.client import (
     BlockingClient,
     Client,
     Delete,
     Invalid,
-    NotFound,
     Put,
     TrustPolicy,
     Unavailable,
@@ -29,8 +30,11 @@ from stele.client.queries.postgres import Statement
 from stele.client.trust import policy
 from stele.format.note import SigningKey
 from stele.verify import verify_receipt
+from stele.verify.note import VerifierKey
 from tests.client.conftest import url_of
 from tests.client.served import drop, problem, serving
+from tests.node.served import ServedNode
+from tests.node.trust.test_keys import keys_of, log_key, restarted, until_recorded, until_signed_by
 
 AUTHOR = SigningKey("ada", Ed25519PrivateKey.from_private_bytes(bytes(32)))
 
@@ -205,17 +209,6 @@ async def test_a_write_to_another_key_cannot_be_renamed(opened, proxy):
             await CALLS["put"](ledger)
 
 
-async def test_one_revision_does_not_prove_two_equal_updates(opened, proxy):
-    twice = [Update("t", "a", add={"n": 5})] * 2
-    async with opened() as ledger:
-        made = await ledger.write(twice, verify=True)
-        assert [each.data for each in made.revisions] == [{"n": 1005}, {"n": 1010}]
-        proxy.request = dropping_an_operation
-        proxy.response = lambda members: members | {"revisions": members["revisions"] * 2}
-        with pytest.raises(VerificationFailed):
-            await ledger.write(twice, verify=True)
-
-
 async def test_an_update_returns_the_proved_document(opened, proxy):
     proxy.response = lambda members: members | {"data": {"n": 1}}
     async with opened() as ledger:
@@ -287,6 +280,10 @@ async def test_a_check_that_cannot_run_is_refused_before_the_commit(opened, book
         with pytest.raises(Invalid):
             await transaction.query("UPDATE t SET n = 1")
 
+    async def undo(transaction):
+        await transaction.put("t", "new", {})
+        await transaction.delete("t", "new")
+
     size = (await books.put("t", "c", {})).seq
     for call in CALLS.values():
         with pytest.raises(Invalid, match="trust policy"):
@@ -294,6 +291,10 @@ async def test_a_check_that_cannot_run_is_refused_before_the_commit(opened, book
     async with opened() as ledger:
         with pytest.raises(Invalid, match="statement"):
             await ledger.transact(work, verify=True)
+        with pytest.raises(Invalid, match="after a put"):
+            await ledger.transact(undo, verify=True)
+        with pytest.raises(Invalid, match="only once"):
+            await ledger.write([Update("t", "a", add={"n": 5})] * 2, verify=True)
         with pytest.raises(Invalid, match="at most"):
             await ledger.write([Put("t", str(n), {}) for n in range(1_001)], verify=True)
         with pytest.raises(VersionMismatch):
@@ -310,31 +311,20 @@ async def test_a_result_differs_only_by_its_receipt(opened):
         plain.receipt()
 
 
-async def test_a_transaction_may_undo_its_own_writes(opened, proxy):
-    def undoing(key, *others):
-        async def work(transaction):
-            await transaction.query("SELECT * FROM t")
-            for each in (key, *others):
-                await transaction.put("t", each, {"n": 1})
-                await transaction.update("t", each, add={"n": 1})
-            await transaction.delete("t", key)
-
-        return work
+async def test_the_steps_of_a_transaction_add_up(opened, proxy):
+    async def work(transaction):
+        await transaction.query("SELECT * FROM t")
+        await transaction.put("t", "c", {"n": 1})
+        for key in "abca":
+            await transaction.update("t", key, add={"n": 1})
+        await transaction.delete("t", "b")
 
     async with opened() as ledger:
-        for keys in (["new"], ["new", "c"], ["b", "c"]):
-            await ledger.transact(undoing(*keys), verify=True)
+        await ledger.transact(work, verify=True)
         await ledger.transact(lambda transaction: transaction.get("t", "a"), verify=True)
-        proxy.response = lambda members: members | {"revisions": []}
-        await ledger.transact(undoing("a"), verify=True)  # The document is gone, as is proved.
-        with pytest.raises(NotFound):
-            await ledger.get("t", "a")
-        with pytest.raises(VerificationFailed):
-            await transact_put(ledger)
-
-
-async def transact_put(ledger):
-    await ledger.transact(lambda transaction: transaction.put("t", "d", {}), verify=True)
+        proxy.response = lambda members: {"tx": members["tx"], "revisions": []}
+        with pytest.raises(VerificationFailed, match="other writes"):
+            await ledger.transact(lambda transaction: transaction.delete("t", "c"), verify=True)
 
 
 async def test_signed_writes(opened, proxy, books, trust):
@@ -432,6 +422,28 @@ async def test_a_false_consistency_proof_fails(opened, proxy):
     async with opened() as ledger:
         with pytest.raises(VerificationFailed, match="extends"):
             await CALLS["put"](ledger)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_cosigned", [False, True])
+def test_a_write_follows_changed_keys(is_cosigned, tmp_path):
+    with ServedNode(tmp_path, {"seal_interval_s": 0.05}) as node:
+        node.ledger("cars")
+        first = keys_of(node)["n0"][0]
+        until_signed_by(node, SYSTEM_LEDGER, [VerifierKey.parse(first)])
+        quorum = f"witness n0 {first}\nquorum n0" if is_cosigned else "quorum none"
+        old = TrustPolicy.parse(f"log {log_key(node, 'cars')}\n{quorum}\n")
+        add_log_key(node.config)
+        rotate_log(node.config)
+        following = rotate_replica(node.config, ml_dsa=False)[0]
+        until_signed_by(node, SYSTEM_LEDGER, [VerifierKey.parse(first), VerifierKey.parse(following)])
+        until_recorded(node)
+        remove_former(node.config)
+        restarted(node)
+        with BlockingClient(node.url, trust=old) as client:
+            written = client.ledger("cars").put("cars", "a", {"n": 1}, verify=True)
+        assert written.version == 0
+        assert verify_receipt(written.receipt(), log_key(node, "cars")).proven.revision.data == {"n": 1}
 
 
 def test_the_blocking_client(single, accounts):

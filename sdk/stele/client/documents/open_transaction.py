@@ -19,7 +19,7 @@ import msgspec
 
 from stele.client.documents.outside_writes import ReadSet
 from stele.client.documents.reruns import Reruns as Reruns
-from stele.client.documents.sent import Op, Sent
+from stele.client.documents.sent import Sent
 from stele.client.documents.transaction_state import RunAgain, TransactionState
 from stele.client.documents.updates import change_body, unsignable
 from stele.client.encoding import detached, encode_json, is_model, parameter_members
@@ -201,7 +201,6 @@ class Transaction:
         """
         self.check: WriteCheck | None = None
         """Verifies the commit of `transact(verify=True)`."""
-        self._sent: dict[tuple[str, str], Sent] = {}
         self._calling = asyncio.Lock()
         """Serializes writes and statements, because a signed statement takes many requests."""
         self._ledger_path = ledger_path
@@ -379,20 +378,16 @@ class Transaction:
         else:
             async with self._sending:
                 await self._step("PUT", suffix, body, Answer.check_empty)
-        self._note_sent("put", table, key, body)
+        if self.check is not None:
+            self.check.sent[table, key] = Sent(table, key, body)
         if hints is not None:
             hints.writable.add(table)
         if self._sign is not None:
             self._writes[table, key] = Put(table, key, msgspec.Raw(body))
 
-    def _note_sent(self, op: Op, table: str, key: str, body: bytes = b"") -> None:
+    def _refuse_if_verified(self, what: str = "the writes of a statement") -> None:
         if self.check is not None:
-            self._sent[table, key] = self._sent.get((table, key), Sent(table, key)).followed_by(op, body)
-
-    def _refuse_if_verified(self) -> None:
-        if self.check is not None:
-            detail = "the writes of a statement cannot be verified: use the calls that write one document"
-            raise self.state.spoil(Invalid(detail))
+            raise self.state.spoil(Invalid(f"{what} cannot be verified, so the transaction wrote nothing"))
 
     def _may_buffer(self, data: Json, body: bytes) -> bool:
         """Whether a put is small, and certain to be accepted, so that no error comes late."""
@@ -491,7 +486,9 @@ class Transaction:
                 await self._flush((table, key), writes=True)
                 async with self._sending:
                     found = await self._step("PATCH", suffix, body, partial(_document, typed=self._typed))
-                self._note_sent("update", table, key, body)
+                if self.check is not None:
+                    sent = self.check.sent.get((table, key), Sent(table, key))
+                    self.check.sent[table, key] = sent._replace(changes=(*sent.changes, body))
                 return found
 
     async def delete(self, table: str, key: Key) -> None:
@@ -506,7 +503,10 @@ class Transaction:
         await self._flush((table, key), writes=True)
         async with self._sending:
             await self._step("DELETE", suffix, None, Answer.check_empty)
-        self._note_sent("delete", table, key)
+        if self.check is not None:
+            if self.check.sent.get((table, key), Sent(table, key)).data is not None:
+                self._refuse_if_verified("a delete after a put")  # It may leave no revision to prove.
+            self.check.sent[table, key] = Sent(table, key)
         if self._sign is not None:
             self._writes[table, key] = Delete(table, key)
 
@@ -752,8 +752,6 @@ class Transaction:
             if not self._id:
                 await self._begin({})
             await self._check_shown_seq()
-            if self.check is not None:
-                self.check.sent = list(self._sent.values())
             members = self._puts()
             if self._sign is not None and self._writes:
                 signed = members["signed"] = await self._signatures(self._sign)
