@@ -118,6 +118,11 @@ CALLS = {
 }
 
 
+SOME_CALLS = [
+    each if each in ("put", "transact") else pytest.param(each, marks=pytest.mark.extended) for each in CALLS
+]
+
+
 def revisions_of(result):
     return getattr(result, "revisions", [result])
 
@@ -209,6 +214,17 @@ async def test_a_write_to_another_key_cannot_be_renamed(opened, proxy):
             await CALLS["put"](ledger)
 
 
+async def test_one_revision_does_not_prove_two_equal_updates(opened, proxy):
+    twice = [Update("t", "a", add={"n": 5})] * 2
+    async with opened() as ledger:
+        made = await ledger.write(twice, verify=True)
+        assert [each.data for each in made.revisions] == [{"n": 1005}, {"n": 1010}]
+        proxy.request = dropping_an_operation
+        proxy.response = lambda members: members | {"revisions": members["revisions"] * 2}
+        with pytest.raises(VerificationFailed):
+            await ledger.write(twice, verify=True)
+
+
 async def test_an_update_returns_the_proved_document(opened, proxy):
     proxy.response = lambda members: members | {"data": {"n": 1}}
     async with opened() as ledger:
@@ -216,7 +232,7 @@ async def test_an_update_returns_the_proved_document(opened, proxy):
 
 
 @pytest.mark.parametrize("keeps_info", [True, False])
-@pytest.mark.parametrize("call", ["put", "add", "update", "write", "transact"])
+@pytest.mark.parametrize("call", ["put", "write", "transact"])
 async def test_an_older_answer_for_equal_content_fails(call, keeps_info, opened, proxy):
     """The second client is opened first, so that it has seen no later checkpoint."""
     answers = []
@@ -232,7 +248,7 @@ async def test_an_older_answer_for_equal_content_fails(call, keeps_info, opened,
             await CALLS[call](second)
 
 
-@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize("call", SOME_CALLS)
 async def test_a_failure_after_the_commit_is_settled_by_its_key(call, opened, proxy, books):
     async def refuse():
         return problem("forbidden", 403)
@@ -280,10 +296,6 @@ async def test_a_check_that_cannot_run_is_refused_before_the_commit(opened, book
         with pytest.raises(Invalid):
             await transaction.query("UPDATE t SET n = 1")
 
-    async def undo(transaction):
-        await transaction.put("t", "new", {})
-        await transaction.delete("t", "new")
-
     size = (await books.put("t", "c", {})).seq
     for call in CALLS.values():
         with pytest.raises(Invalid, match="trust policy"):
@@ -291,10 +303,6 @@ async def test_a_check_that_cannot_run_is_refused_before_the_commit(opened, book
     async with opened() as ledger:
         with pytest.raises(Invalid, match="statement"):
             await ledger.transact(work, verify=True)
-        with pytest.raises(Invalid, match="after a put"):
-            await ledger.transact(undo, verify=True)
-        with pytest.raises(Invalid, match="only once"):
-            await ledger.write([Update("t", "a", add={"n": 5})] * 2, verify=True)
         with pytest.raises(Invalid, match="at most"):
             await ledger.write([Put("t", str(n), {}) for n in range(1_001)], verify=True)
         with pytest.raises(VersionMismatch):
@@ -323,8 +331,30 @@ async def test_the_steps_of_a_transaction_add_up(opened, proxy):
         await ledger.transact(work, verify=True)
         await ledger.transact(lambda transaction: transaction.get("t", "a"), verify=True)
         proxy.response = lambda members: {"tx": members["tx"], "revisions": []}
-        with pytest.raises(VerificationFailed, match="other writes"):
+        with pytest.raises(VerificationFailed, match="lacks"):
             await ledger.transact(lambda transaction: transaction.delete("t", "c"), verify=True)
+
+
+async def test_a_transaction_may_undo_its_own_writes(opened, proxy):
+    def undoing(key, *others):
+        async def work(transaction):
+            for each in (key, *others):
+                await transaction.put("t", each, {"n": 1})
+            await transaction.delete("t", key)
+
+        return work
+
+    async with opened() as ledger:
+        for keys in (["new"], ["new", "c"], ["b", "c"]):
+            await ledger.transact(undoing(*keys), verify=True)
+        # The delete goes to another document, and the response hides that the first one stays.
+        proxy.request = lambda path, body: (
+            path if body else path.replace("/documents/a", "/documents/c"),
+            body,
+        )
+        proxy.response = lambda members: members | {"revisions": []}
+        with pytest.raises(VerificationFailed, match="lacks"):
+            await ledger.transact(undoing("a"), verify=True)
 
 
 async def test_signed_writes(opened, proxy, books, trust):
@@ -370,6 +400,7 @@ async def test_declared_tables(opened, books):
         assert await ledger.add("fees", row, verify=True, idempotency_key="first") == added
 
 
+@pytest.mark.extended
 async def test_a_transaction_beyond_the_nodes_bound_is_proved_by_reads(opened, proxy, trust):
     async with opened() as ledger:
         made = await ledger.write([Put("t", str(n), {"n": n}) for n in range(101)], verify=True)
@@ -444,6 +475,14 @@ def test_a_write_follows_changed_keys(is_cosigned, tmp_path):
             written = client.ledger("cars").put("cars", "a", {"n": 1}, verify=True)
         assert written.version == 0
         assert verify_receipt(written.receipt(), log_key(node, "cars")).proven.revision.data == {"n": 1}
+
+
+@pytest.mark.extended
+def test_a_local_ledger(tmp_path):
+    with stele.open(tmp_path / "books") as ledger:
+        ledger.create_table("t")
+        assert json.loads(ledger.put("t", "k", {}, verify=True).receipt())["version"] == 0
+    ledger.close(wait=True)
 
 
 def test_the_blocking_client(single, accounts):

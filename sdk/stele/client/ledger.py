@@ -333,8 +333,8 @@ class Ledger:
         `work` on the state before the first commit, and writes nothing. It returns the result if `work`
         repeats the committed writes, and otherwise raises CommittedEarlier.
 
-        `verify` is as for `write`. It proves the writes, not the reads, and refuses statements that write,
-        and a delete after a put of one document. The transaction's `committed.revisions` have the receipts.
+        `verify` is as for `write`. It proves the writes, not the reads, and refuses statements that write.
+        Afterwards, the transaction's `committed.revisions` have the receipts.
 
         Raises what `work` raises, and then commits nothing, unless `work` has called `commit`. At the
         timeout, it raises ConditionFailed after a conflict, and Unavailable if no leader has served a whole

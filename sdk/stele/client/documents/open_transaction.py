@@ -19,7 +19,7 @@ import msgspec
 
 from stele.client.documents.outside_writes import ReadSet
 from stele.client.documents.reruns import Reruns as Reruns
-from stele.client.documents.sent import Sent
+from stele.client.documents.sent import Op, Sent
 from stele.client.documents.transaction_state import RunAgain, TransactionState
 from stele.client.documents.updates import change_body, unsignable
 from stele.client.encoding import detached, encode_json, is_model, parameter_members
@@ -201,6 +201,7 @@ class Transaction:
         """
         self.check: WriteCheck | None = None
         """Verifies the commit of `transact(verify=True)`."""
+        self._sent: dict[tuple[str, str], Sent] = {}
         self._calling = asyncio.Lock()
         """Serializes writes and statements, because a signed statement takes many requests."""
         self._ledger_path = ledger_path
@@ -378,16 +379,20 @@ class Transaction:
         else:
             async with self._sending:
                 await self._step("PUT", suffix, body, Answer.check_empty)
-        if self.check is not None:
-            self.check.sent[table, key] = Sent(table, key, body)
+        self._note_sent("put", table, key, body)
         if hints is not None:
             hints.writable.add(table)
         if self._sign is not None:
             self._writes[table, key] = Put(table, key, msgspec.Raw(body))
 
-    def _refuse_if_verified(self, what: str = "the writes of a statement") -> None:
+    def _note_sent(self, op: Op, table: str, key: str, body: bytes = b"") -> None:
         if self.check is not None:
-            raise self.state.spoil(Invalid(f"{what} cannot be verified, so the transaction wrote nothing"))
+            self._sent[table, key] = self._sent.get((table, key), Sent(table, key)).followed_by(op, body)
+
+    def _refuse_if_verified(self) -> None:
+        if self.check is not None:
+            detail = "the writes of a statement cannot be verified: use the calls that write one document"
+            raise self.state.spoil(Invalid(detail))
 
     def _may_buffer(self, data: Json, body: bytes) -> bool:
         """Whether a put is small, and certain to be accepted, so that no error comes late."""
@@ -486,9 +491,7 @@ class Transaction:
                 await self._flush((table, key), writes=True)
                 async with self._sending:
                     found = await self._step("PATCH", suffix, body, partial(_document, typed=self._typed))
-                if self.check is not None:
-                    sent = self.check.sent.get((table, key), Sent(table, key))
-                    self.check.sent[table, key] = sent._replace(changes=(*sent.changes, body))
+                self._note_sent("update", table, key, body)
                 return found
 
     async def delete(self, table: str, key: Key) -> None:
@@ -503,10 +506,7 @@ class Transaction:
         await self._flush((table, key), writes=True)
         async with self._sending:
             await self._step("DELETE", suffix, None, Answer.check_empty)
-        if self.check is not None:
-            if self.check.sent.get((table, key), Sent(table, key)).data is not None:
-                self._refuse_if_verified("a delete after a put")  # It may leave no revision to prove.
-            self.check.sent[table, key] = Sent(table, key)
+        self._note_sent("delete", table, key)
         if self._sign is not None:
             self._writes[table, key] = Delete(table, key)
 
@@ -752,6 +752,8 @@ class Transaction:
             if not self._id:
                 await self._begin({})
             await self._check_shown_seq()
+            if self.check is not None:
+                self.check.sent = list(self._sent.values())
             members = self._puts()
             if self._sign is not None and self._writes:
                 signed = members["signed"] = await self._signatures(self._sign)

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
 import msgspec
 
-from stele.client.errors import Invalid
+from stele.client.errors import Invalid, VerificationFailed
 from stele.format.canonical import parse
 from stele.format.errors import CanonicalError
 from stele.rules.conversion import stored_document
 from stele.rules.index_layout import parse_field
 from stele.rules.table import TableEntry
 from stele.rules.updates import Change, updated
+from stele.wire.transactions import RevisionMade
+
+Op = Literal["put", "delete", "update"]
 
 
 class Sent(NamedTuple):
@@ -28,10 +31,18 @@ class Sent(NamedTuple):
     data: bytes | None = None
     changes: tuple[bytes, ...] = ()
     if_version: int | None = None
+    may_vanish: bool = False
+    """The transaction has put the document before. If it is new, a delete then leaves no revision."""
 
     @property
     def is_delete(self) -> bool:
         return self.data is None and not self.changes
+
+    def followed_by(self, op: Op, body: bytes) -> Sent:
+        """These writes, and a later one of the same transaction."""
+        if op == "update":
+            return self._replace(changes=(*self.changes, body))
+        return Sent(self.table, self.key, body if op == "put" else None, may_vanish=self.data is not None)
 
     def payload(self, entry: TableEntry, previous: bytes, stale: Iterable[str]) -> bytes:
         """The content in its stored form. `stale` are dropped columns that the leader has removed."""
@@ -53,7 +64,7 @@ class _Members(msgspec.Struct):
     """The members of a transaction, of one of its operations, or of an update."""
 
     operations: list[msgspec.Raw] = []
-    op: Literal["put", "delete", "update"] = "update"
+    op: Op = "update"
     table: str = ""
     key: str = ""
     data: msgspec.Raw = msgspec.Raw(b"{}")
@@ -75,6 +86,26 @@ def sent_in(body: bytes) -> list[Sent]:
         else Sent(each.table, each.key, bytes(each.data) if each.op == "put" else None)
         for text, each in operations
     ]
+
+
+def paired(sent: Sequence[Sent], revisions: Sequence[RevisionMade]) -> tuple[list[Sent | None], list[Sent]]:
+    """Return the write behind each revision, and the writes without a revision. Raises VerificationFailed.
+
+    Only a delete can cause revisions that were not sent, through foreign keys. They get None.
+    """
+    left: dict[tuple[str, str | None], list[Sent]] = {}
+    for each in reversed(sent):
+        left.setdefault((each.table, each.key), []).append(each)
+    causes: list[Sent | None] = []
+    versions: dict[tuple[str, str], int] = {}
+    has_delete = any(each.is_delete for each in sent)
+    for made in revisions:
+        place = made.table, made.key
+        if made.version <= versions.get(place, -1) or not (left.get(place) or has_delete):
+            raise VerificationFailed(f"version {made.version} of {made.key!r} in {made.table!r} was not sent")
+        versions[place] = made.version
+        causes.append(left[place].pop() if left.get(place) else None)
+    return causes, [each for rest in left.values() for each in rest]
 
 
 def _amount(text: bytes) -> object:

@@ -158,7 +158,7 @@ class Transactions:
         `read_seq` alone, raises Invalid. With `conditions`, only those are checked: what an Unchanged
         condition names must not have changed since the oldest read, or since the block `read_seq`.
 
-        `verify` is as for `put`, for up to 1,000 different documents. Each of `revisions` has a `receipt()`.
+        `verify` is as for `put`, for up to 1,000 documents. Each entry in `revisions` then has a `receipt()`.
 
         Raises ConditionFailed, LedgerReplaced, Invalid, NotFound, OutcomeUnknown.
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Sequence
+from collections.abc import Iterable
 from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
-from stele.client.documents.sent import Sent
+from stele.client.documents.sent import Sent, paired
 from stele.client.documents.updates import typed_revision
 from stele.client.errors import Gone, Invalid, NotFound, VerificationFailed, WriteUnverified
 from stele.client.limits import PROOFS_AT_ONCE, VERIFIED_DOCUMENTS_MAX, VERIFY_GRACE_S
@@ -34,7 +34,7 @@ from stele.rules.redeclaration import dropped_columns
 from stele.rules.table import TableEntry
 from stele.rules.value_types import declared_types
 from stele.verify.document import with_data
-from stele.verify.entry import Fact
+from stele.verify.entry import Fact, Moment
 from stele.wire.journal import Consistency
 from stele.wire.transactions import Committed, RevisionMade, Updated, Written
 
@@ -72,14 +72,12 @@ class _Revision(NamedTuple):
 class WriteCheck:
     """Sends one call's write with a request for proofs, and verifies the response."""
 
-    def __init__(self, session: LedgerSession, reads: ProvedReads, sent: Sequence[Sent] = ()) -> None:
+    def __init__(self, session: LedgerSession, reads: ProvedReads, sent: Iterable[Sent] = ()) -> None:
         """Raises Invalid if the writes cannot be verified."""
         if not session.verifies:
             raise Invalid("a write cannot be verified without a trust policy, so nothing was written")
         self._session, self._reads = session, reads
-        self.sent = {(each.table, each.key): each for each in sent}
-        if len(self.sent) < len(sent):
-            raise Invalid("a verified write may name each document only once")
+        self.sent = list(sent)
         self._floor, self._deadline_s = Floor(), 0.0
         self._body, self._info_hash = b"{}", ""
         self._admitted: set[str] = set()
@@ -141,27 +139,25 @@ class WriteCheck:
 
     async def _checked(self, result: Written | Committed | None, shown: _Shown) -> Any:
         if isinstance(result, Written):
-            (sent,) = self.sent.values()
+            (sent,) = self.sent
             if result.table != sent.table or sent.key not in (None, result.key):
                 raise VerificationFailed(f"the server has written {Question(result.table, result.key)}")
             return await self._checked_revision(result, result, sent, shown, shown.extends)
-        revisions = [] if result is None else result.revisions
-        places = {(each.table, each.key) for each in revisions}
-        # Through foreign keys, a delete may change further documents, which the client cannot predict.
-        may_have_more = any(each.is_delete for each in self.sent.values())
-        if self.sent.keys() - places or (len(places) > len(self.sent) and not may_have_more):
-            raise VerificationFailed("the block has other writes than were sent")
+        causes, missing = paired(self.sent, [] if result is None else result.revisions)
+        for sent in missing:
+            asked = Question(sent.table, sent.key or "")
+            if not (sent.is_delete and sent.may_vanish and await self._is_absent(asked)):
+                raise VerificationFailed(f"the block lacks the write of {asked}")
         if result is None:
             return None
 
-        async def check(made: RevisionMade, own: _Shown) -> Any:
-            sent = self.sent.get((made.table, made.key))
+        async def check(made: RevisionMade, sent: Sent | None, own: _Shown) -> Any:
             return (
                 made if sent is None else await self._checked_revision(result, made, sent, own, shown.extends)
             )
 
-        evidence = shown.revisions or [_Shown() for _ in revisions]
-        work = list(zip(revisions, evidence, strict=True))
+        evidence = shown.revisions or [_Shown() for _ in causes]
+        work = list(zip(result.revisions, causes, evidence, strict=True))
         if all(each.proof is not None for each in evidence):
             return replace(result, revisions=[await check(*each) for each in work])
         found: list[RevisionMade] = []
@@ -259,3 +255,11 @@ class WriteCheck:
         except NotFound as error:  # A delete has its proof in the error.
             shown = _Shown(None if error.problem is None else error.problem.proof)
         return shown.proof or {}, shown.data, shown.extends
+
+    async def _is_absent(self, asked: Question) -> bool:
+        """Whether it is proved that the document did not exist after the write."""
+        seq = self._floor.seq
+        asked = Question(asked.table, asked.key, None, None if seq is None else Moment(seq=seq))
+        path, query = self._session.document_path(asked.table, asked.key), {"as_of_seq": str(seq)}
+        found, _ = await self._reads.get_stored(path, {} if seq is None else query, asked, self._floor)
+        return isinstance(found, NotFound) and found.slug in ("not-found", "gone")
