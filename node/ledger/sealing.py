@@ -33,7 +33,7 @@ _log = structlog.get_logger("node.sealing")
 SEAL_AHEAD_PAUSE_S = 0.001
 """The delay before precomputing the next seal's hashes, so that responses are sent first."""
 
-CROWDED_SEAL_PAUSE_S = 0.025
+CROWDED_SEAL_PAUSE_S = 0.05
 """How long a write whose entry was too crowded for a seal waits before it asks for one."""
 
 SEALED_BY = BY_CLUSTER
