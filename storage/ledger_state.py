@@ -219,6 +219,8 @@ class LedgerState:
     """A cache for `declarations_of`: by table number, the next block to read and what was read so far."""
     unerased: set[int] = field(default_factory=set, compare=False)
     """A cache: the numbers of tables that are known to have no erased contents."""
+    recent_blocks: dict[int, rows.StoredBlock] = field(default_factory=dict, compare=False)
+    """A cache for proofs: the small blocks among the newest, by number. An erasure clears it."""
     deleted: bool = False
     """Whether the ledger was deleted. Readers that still hold this state find no rows."""
     last_transaction_key: bytes = field(default=keys.BEHIND_ALL, compare=False)

@@ -281,3 +281,7 @@ UPDATED_PER_ENTRY_SIZE_BYTES_MAX = 2 * UPDATED_SIZE_BYTES_MAX
 
 An entry of a few bytes could otherwise make every replica write gigabytes.
 """
+
+RECENT_BLOCKS = 64
+RECENT_BLOCK_SIZE_BYTES_MAX = 1_024
+"""How many of a ledger's newest blocks stay in memory for proofs, and up to which size."""

@@ -135,7 +135,7 @@ class PlacedLeaves:
         for seq, group in groupby(left, attrgetter("seq")):
             if hashed >= PROVED_LEAVES_AT_ONCE_MAX:
                 break
-            block, indexes = journal.block(seq), [each.leaf_index for each in group]
+            block, indexes = journal.recent_block(seq), [each.leaf_index for each in group]
             header, leaves = _cast_raw(Header, block.header), block.leaves
             paths = paths_in_leaves([leaf_hash(leaf) for leaf in leaves], indexes)
             for index, path in zip(indexes, paths, strict=True):
@@ -525,7 +525,7 @@ class Prover:
             found = self._leaves.under(self._journal, revision, self.size)
             leaf, place = found.leaf, found.place
         else:
-            block = self._journal.block(revision.seq)
+            block = self._journal.recent_block(revision.seq)
             leaf = _cast_raw(Leaf, block.leaf(revision.leaf_index))
             if placed:
                 place = Place(_cast_raw(Header, block.header), self._path(revision.seq))
@@ -558,7 +558,8 @@ class Prover:
         seal = self._shared.seal
         if seal is None:
             last = self.size - 1
-            seal = self._shared.seal = Seal(_cast_raw(Header, self._journal.header(last)), self._path(last))
+            header = _cast_raw(Header, self._journal.recent_block(last).header)
+            seal = self._shared.seal = Seal(header, self._path(last))
         return DocumentProof("", document, table, seal)
 
 

@@ -208,6 +208,9 @@ def extend_journal(
     number = state.number
     transition.blocks[keys.block(number, state.tree.size)] = row = rows.encode(block)
     state.blocks_size_bytes += len(row)
+    state.recent_blocks.pop(state.tree.size - limits.RECENT_BLOCKS, None)
+    if len(row) <= limits.RECENT_BLOCK_SIZE_BYTES_MAX:
+        state.recent_blocks[state.tree.size] = block
     state.head = leaf_hash(header)
     state.last_at = at
     if writes_contents(state, block):

@@ -140,6 +140,7 @@ def erase_rows(
         # Also indexes that have failed: the files may still have their entries.
         state.erasures.note_values(seq, table.indexes.values(), [row for _, row in chosen])
     state.erased_seq = seq
+    state.recent_blocks.clear()
 
 
 def chosen_revisions(

@@ -165,7 +165,10 @@ class LedgerMachine:
         transition.written()
         self._map_cache.evict()
         self._applied_index = index
-        self.changed = tuple(transition.changed_ledgers)
+        earlier, self.changed = self.changed, tuple(transition.changed_ledgers)
+        for state in earlier:
+            if not transition.has_changed(state):
+                state.recent_blocks.clear()  # Their memory must not grow with the number of ledgers.
         self.disputes = tuple(transition.disputes)
         for state in self.changed:
             forget_unsealed(state)

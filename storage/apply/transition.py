@@ -190,6 +190,9 @@ class Transition:
         for (ledger, number), replaced in self._replaced_tables.items():
             self.put(keys.table_use(ledger, number), rows.encode_table_use(*replaced))
 
+    def has_changed(self, state: LedgerState) -> bool:
+        return state.number in self._ledgers
+
     def written(self) -> None:
         """Updates the caches of indexes. Call once, after the batch is written."""
         if self._indexes is not None:

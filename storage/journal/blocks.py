@@ -74,6 +74,12 @@ class Journal:
             raise BlockUnknown(seq, self.size)
         return stored_block(self._disk, self._state.number, seq)
 
+    def recent_block(self, seq: int) -> rows.StoredBlock:
+        """As `block`, but from memory if `apply` has just written it."""
+        self._state.check_not_deleted()
+        found = self._state.recent_blocks.get(seq)
+        return self.block(seq) if found is None else found
+
     def blocks(self, seqs: range) -> Iterator[tuple[int, rows.StoredBlock]]:
         """Some blocks with their numbers. Successive blocks are read with one scan."""
         if seqs.step == 1 and 0 <= seqs.start < seqs.stop <= self.size:

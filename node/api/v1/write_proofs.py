@@ -46,7 +46,7 @@ async def with_proofs(
         return body
     response = json.decode(body)
     try:
-        response["info"] = Raw(proofs.store.journal(call.names[0]).information(response["seq"]))
+        response["info"] = Raw(proofs.store.journal(call.names[0]).recent_block(response["seq"]).information)
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.WRITE_PROOFS_TIMEOUT_S):
                 await _add_proofs(call, query, proofs, response, sent)

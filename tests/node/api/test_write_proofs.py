@@ -10,6 +10,7 @@ from node import limits
 from node.trust import signing
 from stele.format.canonical import canonicalize
 from storage.journal.blocks import Journal
+from storage.limits import RECENT_BLOCKS
 from tests.node.guarded import Guarded
 
 
@@ -195,6 +196,20 @@ def test_the_writes_of_a_batch_share_an_entry_a_checkpoint_and_a_consistency_pro
     written = together(ask, ["proof=true&since=1"] * 16)
     assert (ask.entries - entries, len(made)) == (1, 1)
     assert {(size_of(each["proof"]), each["extends"]["to"]) for each in written} == {(19, 19)}
+
+
+def test_the_prover_takes_new_blocks_from_memory_until_an_erasure(ask, monkeypatch):
+    read, block = [], Journal.block
+    monkeypatch.setattr(Journal, "block", lambda journal, seq: read.append(seq) or block(journal, seq))
+    written = ask("PUT", "/tables/cars/documents/a?proof=true", {"n": 1})
+    assert "proof" in written
+    assert not [seq for seq in read if seq >= written["seq"]]
+    together(ask, [""] * RECENT_BLOCKS)
+    recent = ask.node.node.services.store.machine.ledgers[ask.ledger].recent_blocks
+    assert len(recent) <= RECENT_BLOCKS
+    kept = ask("PUT", "/tables/cars/documents/a", {"n": 2})["seq"]
+    ask("POST", "/erasures", {"table": "cars", "key": "a", "versions": [0], "reason": "asked"})
+    assert kept not in recent
 
 
 def test_a_batch_binds_writes_with_parameters_to_its_ledger(ask):
