@@ -53,6 +53,8 @@ class Proxy:
         self.response = lambda members: members
         self.read = None
         self.losses = 0
+        self.method = None
+        self.dropped_headers = {"Content-Length"}
 
 
 @pytest.fixture
@@ -72,10 +74,11 @@ def opened(single, accounts, trust, proxy):
                 path, body = proxy.request(path, body)
             elif proxy.read is not None:
                 return await proxy.read()
-            headers = {name: each for name, each in request.headers.items() if name != "Content-Length"}
-            async with http.request(
-                request.method, url_of(single) + path, data=body, headers=headers
-            ) as sent:
+            method = (writes and proxy.method) or request.method
+            headers = {
+                name: each for name, each in request.headers.items() if name not in proxy.dropped_headers
+            }
+            async with http.request(method, url_of(single) + path, data=body, headers=headers) as sent:
                 text = await sent.read()
             if writes and "proof=true" in path and sent.ok:
                 if proxy.losses:
@@ -212,6 +215,28 @@ async def test_a_write_to_another_key_cannot_be_renamed(opened, proxy):
     async with opened() as ledger:
         with pytest.raises(VerificationFailed, match="key of the leaf"):
             await CALLS["put"](ledger)
+
+
+async def test_a_write_that_lost_its_precondition_fails(opened, proxy):
+    proxy.dropped_headers.add("If-Match")
+    async with opened() as ledger:
+        with pytest.raises(VerificationFailed, match="not what was sent"):
+            await CALLS["put"](ledger, if_version=5)
+
+
+async def test_a_put_does_not_prove_a_delete(opened, proxy):
+    put = {"op": "put", "table": "t", "key": "b", "data": {}}
+    proxy.request = lambda path, _: (path, json.dumps({"operations": [put]}).encode())
+    async with opened() as ledger:
+        with pytest.raises(VerificationFailed, match="not what was sent"):
+            await ledger.write([Delete("t", "b")], verify=True)
+
+
+async def test_an_add_that_replaces_a_document_fails(opened, proxy):
+    proxy.method, proxy.request = "PUT", replacing("/documents", "/documents/a")
+    async with opened() as ledger:
+        with pytest.raises(VerificationFailed, match="not what was sent"):
+            await CALLS["add"](ledger)
 
 
 async def test_one_revision_does_not_prove_two_equal_updates(opened, proxy):

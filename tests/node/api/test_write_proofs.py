@@ -179,6 +179,19 @@ def test_a_writer_who_may_not_read_is_refused_before_the_commit(tmp_path):
         assert blind("POST", f"{commit}?proof=true")["revisions"] == first["revisions"]
 
 
+def test_a_document_that_a_proof_shows_is_in_the_log_of_reads(tmp_path):
+    log = tmp_path / "reads.jsonl"
+    with Guarded(
+        tmp_path, {"access_control": True, "read_log_tables": ("bank/fees",), "read_log_file": log}
+    ) as node:
+        node.send(node.admin, "PUT", "/v1/ledgers/bank")
+        creation = {"statement": "CREATE TABLE fees (amount DECIMAL(5,2))"}
+        node.send(node.admin, "POST", "/v1/ledgers/bank/query", creation)
+        path = "/v1/ledgers/bank/tables/fees/documents/first-fee?proof=true"
+        assert node.send(node.admin, "PUT", path, {"amount": 1.5}).json["data"] == {"amount": "1.50"}
+        assert "first-fee" in log.read_text()
+
+
 def together(ask, queries, outer=""):
     writes = [
         {"method": "PUT", "target": f"/tables/cars/documents/{number}?{query}", "body": "{}"}
