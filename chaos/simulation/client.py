@@ -7,7 +7,7 @@ retries at another node with the same idempotency key, as the SDK does.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -23,8 +23,9 @@ from chaos.simulation.violation import Violation
 from chaos.simulation.workload import RULED, Make, Workload
 from consensus.errors import ConsensusError, NotLeader, OutcomeUnknown, ReadFailed, TooManyProposals
 from consensus.raft.core import RaftCore
-from storage.commands import RequireVersion, encode_group
+from storage.commands import Command, RequireVersion, Seal, Transact, encode_group
 from storage.errors import TableDropped, TableUnknown
+from storage.outcomes import Committed, Outcome
 from storage.versions.command_versions import LATEST_VERSION
 from storage.view import View
 
@@ -71,6 +72,7 @@ class _Call:
 class _Write(_Call):
     payload: bytes = b""
     index: int = 0
+    commands: Sequence[Command] = ()
 
     def set_result(self, result: object) -> None:
         self.finished = True
@@ -190,6 +192,7 @@ class Client:
             is_first = self._scheduler.now >= self._world.upgraded_s and node.required_in != core.state.term
             if is_first:
                 commands.insert(0, RequireVersion(LATEST_VERSION))
+            write.commands = commands
             write.payload = encode_group(commands, self._entry_time(node.stamps.now_us()))
             write.index = core.propose(write.payload, write)
             if is_first:
@@ -236,8 +239,27 @@ class Client:
         self._scheduler.note(self.name, f"is told {write.index}", result)
         if isinstance(result, list):
             self._workload.learn(result)
+            self._check_sealed(write, result)
         if self._call is write:
             self._asked = None
+
+    def _check_sealed(self, write: _Write, outcomes: Sequence[Outcome]) -> None:
+        """A seal that ends an entry covers its writes and repeats, so a verified write needs no other."""
+        seal = write.commands[-1] if write.commands else None
+        if not isinstance(seal, Seal):
+            return
+        state = write.node.machine.ledgers.get(seal.ledger)
+        if state is None or state.row.id != seal.id:
+            return
+        for command, outcome in zip(write.commands, outcomes, strict=True):
+            if (
+                isinstance(command, Transact)
+                and command.ledger == seal.ledger
+                and isinstance(outcome, Committed)
+            ):
+                self._world.counts["sealed writes"] += 1
+                if state.sealed is None or state.sealed.size <= outcome.seq:
+                    raise Violation(f"the seal that ends entry {write.index} omits block {outcome.seq}")
 
     def read(self, read: _Read, shown: Shown | None) -> None:
         self._world.counts["reads"] += 1

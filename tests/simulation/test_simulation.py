@@ -32,6 +32,7 @@ def test_every_promise_is_kept() -> None:
     # Histories in which nothing happens prove nothing.
     per_history = {name: count / summary.seeds for name, count in summary.counts.items()}
     assert per_history["acknowledged"] > 40
+    assert per_history["sealed writes"] > 1
     assert per_history["reads"] > 20
     assert per_history["leaders"] > 1.5
     assert per_history["crashes"] > 1
