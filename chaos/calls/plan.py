@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from random import Random
 
 from chaos.calls.proxy import FAULTS
@@ -60,6 +60,7 @@ class Call:
     has_rival: bool = False
     reads_first: bool = False
     follows_advice: bool = False
+    verify: bool = False
 
     @property
     def outside_step(self) -> Step:
@@ -84,11 +85,23 @@ class Plan:
     calls: tuple[Call, ...]
 
 
-def draw(seed: int) -> Plan:
+def draw(seed: int, *, can_verify: bool) -> Plan:
     rng = Random(seed)
     is_async, signs = rng.random() < 0.55, rng.random() < 0.15
     calls = tuple(_call(rng, number, is_async, signs) for number in range(CALLS_PER_SEED))
-    return Plan(is_async, signs, signs and rng.random() < 0.5, calls)
+    verifies = signs and rng.random() < 0.5
+    if rng.random() < 0.5 and can_verify:
+        return Plan(
+            is_async, signs, True, tuple(replace(each, verify=_is_verifiable(each, signs)) for each in calls)
+        )
+    return Plan(is_async, signs, verifies, calls)
+
+
+def _is_verifiable(call: Call, signs: bool) -> bool:
+    """The client knows what a statement writes only if it signs that."""
+    if any(each.verb == "statement" for each in call.steps):
+        return signs and call.form == "transact"
+    return call.form not in ("begin", "write_many")
 
 
 def _call(rng: Random, number: int, is_async: bool, signs: bool) -> Call:

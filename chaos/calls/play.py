@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import tomllib
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -19,11 +20,21 @@ from chaos.calls.judge import Claim, Told, Values, told_by
 from chaos.calls.plan import EARLY_COMMITS, OWN_CONFLICTS, Call, Step, draw
 from chaos.calls.program import TABLE, OwnError, Program, result, run_blocking
 from chaos.calls.proxy import FAULTS, Matcher, Proxy, Request
+from chaos.checkers import receipts
 from chaos.lab.access import TOKEN
 from chaos.lifecycle.nodes import Node
 from chaos.lifecycle.outcome import Outcome
 from stele import sql
-from stele.client import BlockingClient, Client, Put, SteleError, TransactionEnded, TrustPolicy, Unavailable
+from stele.client import (
+    BlockingClient,
+    Client,
+    Ledger,
+    Put,
+    SteleError,
+    TransactionEnded,
+    TrustPolicy,
+    Unavailable,
+)
 from stele.format.note import SigningKey
 
 _PATIENT_S = 60.0
@@ -31,6 +42,7 @@ _HASTY_S = 1.0
 """The deadline of calls whose fault lasts until then."""
 
 _RIVAL_AMOUNT = 1_000_000
+_CAN_VERIFY = "verify" in inspect.signature(Ledger.put).parameters
 
 
 def _is_commit(request: Request) -> bool:
@@ -70,10 +82,11 @@ def _play(direct: BlockingClient, seed: int) -> Outcome:
 
 class _Player:
     def __init__(self, seed: int, direct: BlockingClient, proxy: Proxy) -> None:
-        self.plan = plan = draw(seed)
+        self.plan = plan = draw(seed, can_verify=_CAN_VERIFY)
         self._proxy = proxy
         self._outcome = Outcome(seed, [f"{plan.is_async=}, {plan.signs=}, {plan.verifies=}"])
         self._claims: list[tuple[Call, Claim, BaseException | None]] = []
+        self._verified: list[tuple[Call, int, Any]] = []
         self._clients: dict[float, tuple[Any, Any]] = {}
         self._signer = SigningKey("clerk", Ed25519PrivateKey.generate()) if plan.signs else None
         self._direct = direct.ledger(f"seed-{seed}")
@@ -102,6 +115,14 @@ class _Player:
         for call, claim, error in self._claims:
             for promise in judge.broken(claim, journal, self._foreign):
                 self._report(promise, call, error)
+        trust = TrustPolicy(self._direct.info().verifier_key)
+        for call, seq, revision in self._verified:
+            self._outcome.steps["receipt"] += 1
+            value = journal[seq][revision.key]
+            data = None if value is None else {"n": value}
+            for found in receipts.check(revision.receipt(), trust, revision.key, seq, data):
+                self._say(found.what)
+                self._report(found.promise, call, None)
         return self._outcome
 
     def _connect(self, timeout_s: float) -> tuple[Any, Any]:
@@ -132,6 +153,7 @@ class _Player:
                 self._claims.append((call, Claim([call.outside_step], told), error))
             elif call.slip == "unrelated outside write" and error is None:
                 self._claims.append((call, Claim([call.outside_step], told, commits_max=program.runs), None))
+        self._verified += [(call, *each) for each in program.verified]
 
     def _compete(self, call: Call) -> None:
         if call.has_rival:

@@ -1,4 +1,4 @@
-"""The program that makes a call, with its slip. It uses only the public API of release 0.4.0.
+"""The program that makes a call, with its slip. Except for `verify`, it uses only the API of release 0.4.0.
 
 The same coroutines drive both clients. With the blocking client they never suspend.
 """
@@ -14,7 +14,7 @@ from typing import Any
 
 from chaos.calls.plan import EARLY_COMMITS, OWN_CONFLICTS, Call, Step
 from stele import sql
-from stele.client import Delete, NotFound, Put, SteleError, Update, Write, WritesFailed
+from stele.client import Delete, NotFound, Put, SteleError, Update, Write
 
 TABLE = "t"
 
@@ -49,6 +49,8 @@ class Program:
         self.runs = 0
         self.tasks: list[asyncio.Task[Any]] = []
         """The tasks that the program has started."""
+        self.verified: list[tuple[int, Any]] = []
+        """The block and the result of each revision that a successful call has verified."""
         self._call, self._compete, self._is_async = call, compete, is_async
         self._steps: Sequence[Step] = call.steps
         self._iterator = iter(call.steps)
@@ -72,13 +74,20 @@ class Program:
         except (Exception, asyncio.CancelledError) as error:
             return [error] * (len(steps) if self._call.form == "write_many" else 1)
 
+    def _options(self) -> dict[str, object]:
+        return {"idempotency_key": self._key} | ({"verify": True} if self._call.verify else {})
+
+    def _keep(self, done: Any) -> None:
+        if self._call.verify:
+            self.verified += [(done.seq, each) for each in getattr(done, "revisions", [done])]
+
     async def _single(self) -> None:
         self._compete()
-        await result(_send(self._ledger, self._steps[0], idempotency_key=self._key))
+        self._keep(await result(_send(self._ledger, self._steps[0], **self._options())))
 
     async def _write(self) -> None:
         self._compete()
-        await result(self._ledger.write([*map(_operation, self._steps)], idempotency_key=self._key))
+        self._keep(await result(self._ledger.write([*map(_operation, self._steps)], **self._options())))
 
     async def _write_with_reads(self) -> None:
         if not self._reads:  # A repeat must be the same request.
@@ -88,17 +97,18 @@ class Program:
             Put(TABLE, step.key, {"n": read.data["n"] + step.amount})
             for step, read in zip(self._steps, self._reads, strict=True)
         ]
-        await result(self._ledger.write(puts, reads=self._reads, idempotency_key=self._key))
+        self._keep(await result(self._ledger.write(puts, reads=self._reads, **self._options())))
 
     async def _write_many(self) -> list[SteleError | None]:
         self._compete()
         first, *others = map(_operation, self._steps)
         writes = [Write([first], idempotency_key=self._key), *(Write([each]) for each in others)]
         try:
-            await result(self._ledger.write_many(writes))
-        except WritesFailed as failed:
-            return [each if isinstance(each, SteleError) else None for each in failed.outcomes]
-        return [None] * len(writes)
+            outcomes = await result(self._ledger.write_many(writes))
+        except SteleError as error:
+            if (outcomes := getattr(error, "outcomes", None)) is None:  # Release 0.4.0 lacks WritesFailed.
+                raise
+        return [each if isinstance(each, SteleError) else None for each in outcomes]
 
     async def _sql_autocommit(self) -> None:
         self._compete()
@@ -150,7 +160,10 @@ class Program:
         work: Any = self._work if self._is_async else lambda tx: run_blocking(self._work(tx))
         if self._call.slip == "generator":
             work = async_generator if self._is_async else generator
-        await self._after_the_end(await result(self._ledger.transact(work, idempotency_key=self._key)))
+        tx = await result(self._ledger.transact(work, **self._options()))
+        if getattr(tx, "committed", None):
+            self._keep(tx.committed)
+        await self._after_the_end(tx)
 
     async def _after_the_end(self, tx: Any) -> None:
         if self._call.slip == "step after the end":

@@ -11,6 +11,7 @@ compared with the API model. The main invariants are:
 - Migrations with renames, initial values and cascades give the same answers in every copy.
 - Holds and retention keep contents, attachments and contexts.
 - Receipts and errors show nothing of other documents or of holds.
+- A verified write succeeds after each of those operations, and its receipts prove what the journal has.
 - Genuine proofs verify, or the error names the likely cause, such as a change of keys.
 
 Each cluster is one real node, so failovers and snapshots are left to chaos. Approvals and sinks are not

@@ -8,10 +8,12 @@ from functools import partial
 from hashlib import sha256
 from typing import Any
 
+from chaos.checkers import receipts
 from chaos.lifecycle.field_types import FIRST_TYPES, TEXTS, FieldTypes, value_of
 from chaos.lifecycle.nodes import wait_until
 from chaos.lifecycle.state import Change, File, context_of, erasable, forbid_erasing, has_content
 from chaos.lifecycle.world import (
+    CAN_VERIFY_WRITES,
     FILE_NAMES,
     IS_0_3_OR_LATER,
     KEEP_DAYS,
@@ -29,7 +31,7 @@ from chaos.lifecycle.world import (
 from chaos.model.declared import FIELDS, Declared
 from chaos.model.exchange import Wrong
 from chaos.model.ledgers import Revision, Table
-from stele.client import Delete, Put
+from stele.client import Committed, Delete, Put, TrustPolicy
 
 _MEDIA_TYPE = "application/pdf"
 
@@ -134,8 +136,26 @@ def commit(world: World, changes: list[Change], context: Any) -> None:
     if any(table.name == REFERENCED_TABLE and data is None for table, _, data in changes):
         problems.add("constraint-violation")
     ledger = world.live.ledger.with_context(context)
-    if done := world.attempt("a write", problems, lambda: ledger.write(operations)):
+    # No random choice, so that a seed takes the same steps with an earlier release.
+    options: dict[str, Any] = {"verify": True} if CAN_VERIFY_WRITES and len(world.marks) % 2 else {}
+    if done := world.attempt("a write", problems, lambda: ledger.write(operations, **options)):
         world.live.state.write(done.seq, done.tx, world.day, changes, context)
+        if options:
+            _check_receipts(world, done, changes)
+
+
+def _check_receipts(world: World, done: Committed, changes: list[Change]) -> None:
+    """Each receipt proves its revision as the journal has it, and shows no other content of the block."""
+    live, trust = world.live, TrustPolicy.parse(world.live.policy)
+    block = live.ledger.block(done.seq, verify=False)["revisions"]
+    stored = {(each["leaf"]["table"], each["leaf"]["key"]): each.get("data") for each in block}
+    for revision, (table, key, data) in zip(done.revisions, changes, strict=True):
+        text = revision.receipt()
+        for found in receipts.check(text, trust, key, done.seq, stored[table.id, key]):
+            world.violated(found.promise, found.what)
+        shown = [each for each in world.marks if each.encode() in text]
+        world.expect("a receipt shows only its document", key, shown, [data["note"]] if data else [])
+        world.receipts.append(Proof(text, live.policy))
 
 
 def _new_file(world: World, table: Table, key: str) -> File:

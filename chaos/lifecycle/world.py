@@ -26,6 +26,7 @@ T = TypeVar("T")
 
 IS_0_3_OR_LATER = hasattr(Declaration(), "references")
 """An earlier release is tested without references, reverts and expiry."""
+CAN_VERIFY_WRITES = "verify" in inspect.signature(BlockingLedger.write).parameters
 
 LEDGER = "shop"
 OPEN_TABLE, WRITE_ONCE_TABLE = "people", "invoices"

@@ -2,6 +2,7 @@
 
 Expected: the journal has every acknowledged write once, in the block that its caller was told, and with its
 caller's context; no other write more than once; and no refused write. Each refusal goes to its own caller.
+Some callers verify or sign their writes. No verification fails, and each receipt proves its caller's write.
 """
 
 from __future__ import annotations
@@ -12,12 +13,27 @@ import random
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+
+from chaos.checkers import receipts
 from chaos.checkers.anomaly import Anomaly
 from chaos.lab.access import TOKEN
 from chaos.trials.trial import again_and_again, journal_of, nodes_at, until
-from stele.client import Client, Ledger, Put, ServerFailed, SteleError, Transaction, Update, VersionMismatch
+from stele.client import (
+    Client,
+    Ledger,
+    Put,
+    ServerFailed,
+    SteleError,
+    Transaction,
+    TrustPolicy,
+    Update,
+    VerificationFailed,
+    VersionMismatch,
+)
+from stele.format.note import SigningKey
 from stele.rules.system import CONTEXTS_TABLE
 
 _LEDGER = "trial-shared-client"
@@ -27,47 +43,59 @@ _GROUPS = 2
 _CALLERS_MAX = 12
 _PAUSE_S = 0.15
 _CANCELLED_WITHIN_S = 0.02
-
-_Told = tuple[str, int]
-"""The key and block in a caller's result."""
-
-
-async def _put(ledger: Ledger, key: str) -> _Told:
-    written = await ledger.put(_TABLE, key, {"mark": key})
-    return written.key, written.seq
+_VERIFIED_SHARE = 0.4
+_SIGNED_SHARE = 0.2
 
 
-async def _write(ledger: Ledger, key: str) -> _Told:
-    committed = await ledger.write([Put(_TABLE, key, {"mark": key})])
-    return committed.revisions[0].key, committed.seq
+class _Told(NamedTuple):
+    """A caller's result. `receipt` works only after a verified write."""
+
+    key: str
+    seq: int
+    receipt: Callable[[], bytes]
 
 
-async def _write_busy(ledger: Ledger, key: str) -> _Told:
-    committed = await ledger.write([Put(_TABLE, key, {"mark": key}), Update(_TABLE, _BUSY, set={"by": key})])
-    return str((committed.revisions[-1].data or {}).get("by")), committed.seq
+async def _put(ledger: Ledger, key: str, verify: bool) -> _Told:
+    written = await ledger.put(_TABLE, key, {"mark": key}, verify=verify)
+    return _Told(written.key, written.seq, written.receipt)
 
 
-async def _transact(ledger: Ledger, key: str) -> _Told:
+async def _write(ledger: Ledger, key: str, verify: bool) -> _Told:
+    committed = await ledger.write([Put(_TABLE, key, {"mark": key})], verify=verify)
+    return _Told(committed.revisions[0].key, committed.seq, committed.revisions[0].receipt)
+
+
+async def _write_busy(ledger: Ledger, key: str, verify: bool) -> _Told:
+    """Other callers change the busy document again before its proof is made."""
+    operations = Put(_TABLE, key, {"mark": key}), Update(_TABLE, _BUSY, set={"by": key})
+    committed = await ledger.write(operations, verify=verify)
+    own, busy = committed.revisions
+    return _Told(str((busy.data or {}).get("by")), committed.seq, own.receipt)
+
+
+async def _transact(ledger: Ledger, key: str, verify: bool) -> _Told:
     async def work(transaction: Transaction) -> Transaction:
         await transaction.put(_TABLE, key, {"mark": key})
         return transaction
 
-    committed = (await ledger.transact(work)).committed
-    return ("", -1) if committed is None else (committed.revisions[0].key, committed.seq)
+    committed = (await ledger.transact(work, verify=verify)).committed
+    if committed is None:
+        return _Told("", -1, bytes)
+    return _Told(committed.revisions[0].key, committed.seq, committed.revisions[0].receipt)
 
 
-async def _refused(ledger: Ledger, key: str) -> _Told:
-    written = await ledger.put(_TABLE, key, {"mark": key}, if_version=7, idempotency_key=key)
-    return written.key, written.seq
+async def _refused(ledger: Ledger, key: str, verify: bool) -> _Told:
+    written = await ledger.put(_TABLE, key, {"mark": key}, if_version=7, idempotency_key=key, verify=verify)
+    return _Told(written.key, written.seq, written.receipt)
 
 
-async def _invalid(ledger: Ledger, key: str) -> _Told:
+async def _invalid(ledger: Ledger, key: str, verify: bool) -> _Told:
     """The node refuses this write before replication, so its answer overtakes those of earlier writes."""
-    written = await ledger.put(_TABLE, key, {"mark": key}, if_version=-1)
-    return written.key, written.seq
+    written = await ledger.put(_TABLE, key, {"mark": key}, if_version=-1, verify=verify)
+    return _Told(written.key, written.seq, written.receipt)
 
 
-_WAYS: tuple[Callable[[Ledger, str], Awaitable[_Told]], ...] = (
+_WAYS: tuple[Callable[[Ledger, str, bool], Awaitable[_Told]], ...] = (
     _put,
     _write,
     _write_busy,
@@ -89,12 +117,17 @@ class SharedClient:
         self._acknowledged: dict[str, int] = {}
         self._unwritten: set[str] = set()
         self._found: list[Anomaly] = []
+        self._trust = TrustPolicy.on_first_use()
+        self._signer = SigningKey("clerk", Ed25519PrivateKey.generate())
         self.judged = 0
 
     async def work(self, stopped: asyncio.Event) -> None:
         await until(stopped, self._open())
-        async with Client(self._endpoints, token=TOKEN) as client, asyncio.TaskGroup() as tasks:
-            burst = partial(self._burst, client.ledger(_LEDGER))
+        async with (
+            Client(self._endpoints, token=TOKEN, trust=self._trust) as client,
+            asyncio.TaskGroup() as tasks,
+        ):
+            burst = partial(self._burst, client.ledger(_LEDGER), client.ledger(_LEDGER, signer=self._signer))
             for _ in range(_GROUPS):
                 tasks.create_task(again_and_again(stopped, burst, _PAUSE_S, self._rng))
 
@@ -102,22 +135,29 @@ class SharedClient:
         async with nodes_at(self._endpoints, self._rng) as nodes:
             await nodes.create(_LEDGER, _TABLE)
             await nodes.insist("PUT", f"{_LEDGER}/tables/{_TABLE}/documents/{_BUSY}", {})
+            self._trust = TrustPolicy((await nodes.insist("GET", _LEDGER))["verifier_key"])
 
-    async def _burst(self, ledger: Ledger) -> None:
+    async def _burst(self, ledger: Ledger, signing: Ledger) -> None:
         async with asyncio.TaskGroup() as tasks:
             callers = [
-                tasks.create_task(self._call(ledger)) for _ in range(self._rng.randint(3, _CALLERS_MAX))
+                tasks.create_task(self._call(ledger, signing))
+                for _ in range(self._rng.randint(3, _CALLERS_MAX))
             ]
             await asyncio.sleep(self._rng.uniform(0, _CANCELLED_WITHIN_S))
             self._rng.choice(callers).cancel()
 
-    async def _call(self, ledger: Ledger) -> None:
-        way = self._rng.choice(_WAYS)
+    async def _call(self, ledger: Ledger, signing: Ledger) -> None:
+        way, verify = self._rng.choice(_WAYS), self._rng.random() < _VERIFIED_SHARE
+        if way in (_put, _write, _transact) and self._rng.random() < _SIGNED_SHARE:
+            ledger = signing
         key = f"{way.__name__[1:]}-{next(self._numbers)}"
         if way in (_refused, _invalid):
             self._unwritten.add(key)
         try:
-            told, self._acknowledged[key] = await way(ledger.with_context({"caller": key}), key)
+            told = await way(ledger.with_context({"caller": key}), key, verify)
+        except VerificationFailed as error:
+            self._found.append(Anomaly("a genuine write verifies", f"{key}: {error!r}"))
+            return
         except SteleError as error:
             if not (error.may_have_happened or isinstance(error, ServerFailed) or way is _transact):
                 self._unwritten.add(key)
@@ -125,8 +165,11 @@ class SharedClient:
                 self._found.append(Anomaly("each caller gets its own error", f"{key}: {error!r}"))
             return
         self.judged += 1
-        if told != key:
-            self._found.append(Anomaly("each caller gets its own result", f"{key} got that of {told}"))
+        self._acknowledged[key] = told.seq
+        if verify:
+            self._found += receipts.check(told.receipt(), self._trust, key, told.seq, {"mark": key})
+        if told.key != key:
+            self._found.append(Anomaly("each caller gets its own result", f"{key} got that of {told.key}"))
 
     async def judge(self) -> list[Anomaly]:
         """Reads the ledger's journal."""

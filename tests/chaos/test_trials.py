@@ -63,7 +63,11 @@ TRIALS: dict[type[Trial], str] = {
     SharedClient: "outcomes_in_order_of_arrival",
 }
 """With a bug (planted/sitecustomize.py) that they find. The others look for what only faults can show."""
-FURTHER_BUGS = ((Keeping, "context_outlives_document"), (Keeping, "context_not_kept"))
+FURTHER_BUGS = (
+    (Keeping, "context_outlives_document"),
+    (Keeping, "context_not_kept"),
+    (SharedClient, "proof_of_first_version"),
+)
 
 
 async def judged(kind: type[Trial], folder: Path, bug: str) -> tuple[int, list[Anomaly]]:

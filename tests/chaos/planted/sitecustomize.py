@@ -257,6 +257,20 @@ def outcomes_in_order_of_arrival() -> None:
     _Lines.add = numbered  # type: ignore[method-assign]
 
 
+def proof_of_first_version() -> None:
+    """A write's response proves the document's first version."""
+    from node.api.v1 import write_proofs
+
+    members = write_proofs._members
+
+    def of_first(prover: Any, made: Any, revision: Any, sent: Any) -> Any:
+        first = write_proofs._revision(prover.view, made, 0)
+        prover.place([first])
+        return members(prover, made, revision, sent) | {"proof": prover.revision(made["table"], first)}
+
+    write_proofs._members = of_first
+
+
 def transaction_key_dropped() -> None:
     """An interactive transaction is committed without its idempotency key."""
     from msgspec.structs import replace
