@@ -137,6 +137,7 @@ SOAK_PUTS_MAX: Final = 4_000_000
 """The judge holds all puts in memory."""
 SOAK_WAIT_S: Final = 600.0
 SOAK_PAUSE_S_MAX: Final = 5.0
+SOAK_VERIFIED_ONE_IN: Final = 10
 SOAK_READ_PERIOD_S: Final = 0.2
 SOAK_NESTED_PERIOD_S: Final = 0.2
 SOAK_SAMPLE_PERIOD_S: Final = 1.0

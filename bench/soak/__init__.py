@@ -3,17 +3,18 @@
 The soak fills three nodes of the previous release with a million documents. They have the settings of
 `steled init`, with TLS and access control. For an hour, one client then puts 200 payments a second, each with
 an idempotency key, into a declared table with a provable index. Another client verifies payments and the sums
-of accounts under a trust policy. These clients have only the roles `writer` and `reader` on that table, and
-the archiver has only `backup`. On two cores, the fill and the final verification add up to an hour.
+of accounts under a trust policy. The clients have only the roles that they need on that table, and the
+archiver has only `backup`. On two cores, the fill and the final verification add up to an hour.
 
 In the first quarter, two nodes are upgraded and returned to the previous release, and then all are upgraded.
 After that, an archiver runs, a client commits nested transactions through a gateway, and one node is never
-restarted. The schedule in steps.py also has backups, erasures, expiry, a replaced member, a handover, killed
-leaders and a rehearsal. In the end, all nodes and the archiver are killed under load, and three new voters
-are restored from the archive. A run continues after a failed step. It exits with 1 unless all of these
-conditions hold:
+restarted. Every tenth put is then a verified write, whose receipt is verified offline.
 
-- Every step, put and verified read succeeded. No node ended by itself, or failed to stop cleanly.
+The schedule in steps.py also has backups, erasures, expiry, a replaced member, a handover, killed leaders and
+a rehearsal. In the end, all nodes and the archiver are killed under load, and three new voters are restored
+from the archive. A run continues after a failed step. It exits with 1 unless all of these conditions hold:
+
+- Every step, put, receipt and verified read succeeded. No node ended by itself, or failed to stop cleanly.
 - The journal has each acknowledged write once, and agrees with the checkpoints that were saved after each
   step. It lacks the erased and expired contents, and the rows that were rolled back to a savepoint.
 - The archive has no gap. The restore lacks at most the last five seconds of acknowledged writes, and has each

@@ -46,6 +46,8 @@ def check_service(history: Sequence[Operation], record: Record) -> Iterator[Anom
         yield Anomaly("reads are verified", f"none was after minute {record.verified_s / 60:.1f}")
     if not record.proved_sums:
         yield Anomaly("sums are proved", "none was")
+    if not record.verified_writes:
+        yield Anomaly("writes are verified", "none was")
 
 
 def check_writes(history: Sequence[Operation], revisions: Iterable[Revision]) -> list[Anomaly]:

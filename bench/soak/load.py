@@ -3,7 +3,7 @@
 import asyncio
 import random
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, closing, nullcontext, suppress
 from decimal import Decimal
 from functools import partial
 from itertools import count, cycle
@@ -20,7 +20,7 @@ from bench.soak.judge import INTERRUPTED
 from bench.soak.payments import Sums, add, proved_sums, stored
 from bench.soak.record import Record, Usage
 from bench.soak.steps import Soak
-from chaos.checkers import leaks
+from chaos.checkers import leaks, receipts
 from chaos.history import HistoryFile, Operation, Write
 from chaos.lab.archive import chains_in
 from stele.client import Client, SteleError, TrustPolicy
@@ -47,9 +47,11 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             writes=(Write(TABLE, key, data),),
             invoked_ns=monotonic_ns(),
         )
+        verify = soak.is_upgraded and payment.number % limits.SOAK_VERIFIED_ONE_IN == 0
+        ledger = (verifying_writer if verify else writer).ledger(LEDGER)
         try:
-            written = await writer.ledger(LEDGER).put(
-                TABLE, key, payment.document(), idempotency_key=payment.idempotency_key
+            written = await ledger.put(
+                TABLE, key, payment.document(), idempotency_key=payment.idempotency_key, verify=verify
             )
         except (SteleError, OSError) as error:
             history.add(ended(completed_ns=monotonic_ns(), outcome="unknown", error=repr(error)))
@@ -60,9 +62,15 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             history.add(ended(completed_ns=monotonic_ns(), outcome="ok", seq=written.seq))
             acknowledged.append(payment.number)
             add(acknowledged_sums, data)
+            if verify:
+                record.verified_writes += 1
+                record.failures += receipts.check(written.receipt(), trust, key, written.seq, data)
 
     async def verify_document(payment: Payment) -> None:
-        if (await reader.ledger(LEDGER).get(TABLE, payment.key, verify=True)).data != stored(payment):
+        # The previous release refuses the gets of this release's client once that remembers a checkpoint.
+        async with nullcontext(reader) if soak.is_upgraded else connect_reader() as client:
+            found = await client.ledger(LEDGER).get(TABLE, payment.key, verify=True)
+        if found.data != stored(payment):
             raise BenchmarkError(f"{payment.key} differs from what was written")
         record.verified_reads += 1
 
@@ -98,10 +106,13 @@ async def running(soak: Soak, history_file: Path) -> AsyncIterator[None]:
             await asyncio.sleep(limits.SOAK_SAMPLE_PERIOD_S)
 
     trust = TrustPolicy.parse(soak.policy.read_text())
+    token = partial(soak.token, ledger=LEDGER, table=TABLE)
+    connect_reader = partial(connect, token=await token("reader"), trust=trust, typed=False)
     with closing(HistoryFile(history_file)) as history:
         async with (
-            connect(token=await soak.token("writer", LEDGER, TABLE), batch_writes=False) as writer,
-            connect(token=await soak.token("reader", LEDGER, TABLE), trust=trust, typed=False) as reader,
+            connect(token=await token("writer"), batch_writes=False) as writer,
+            connect(token=await token("writer", "reader"), trust=trust) as verifying_writer,
+            connect_reader() as reader,
             asyncio.TaskGroup() as tasks,
         ):
             record.began_ns = monotonic_ns()

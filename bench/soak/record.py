@@ -49,6 +49,7 @@ class Record:
 
     began_ns: int = field(default_factory=monotonic_ns)
     elapsed_s: float = 0.0
+    verified_writes: int = 0
     verified_reads: int = 0
     proved_sums: int = 0
     verified_s: float = 0.0

@@ -41,6 +41,7 @@ class Soak:
     added: AsyncExitStack
     archiver: Popen[bytes] | None = None
     orders: asyncio.Task[None] | None = None
+    is_upgraded: bool = False
 
     @property
     def spared(self) -> SecuredNode:
@@ -66,11 +67,12 @@ class Soak:
     def new_node(self, code: Code, files: Path, number: int, port: int | None = None) -> SecuredNode:
         return SecuredNode(code, files, number, self.spared.http.token, port, https=True)
 
-    async def token(self, role: Role, ledger: str | None = None, table: str | None = None) -> str:
-        """A token of a new principal that has only this role."""
-        client = self.cluster.client
-        await client.add_grant(role, role, ledger=ledger, table=table)
-        return await client.create_token(role, datetime.now(UTC) + timedelta(days=90))
+    async def token(self, *roles: Role, ledger: str | None = None, table: str | None = None) -> str:
+        """A token of a new principal that has only these roles."""
+        client, principal = self.cluster.client, "-".join(roles)
+        for role in roles:
+            await client.add_grant(principal, role, ledger=ledger, table=table)
+        return await client.create_token(principal, datetime.now(UTC) + timedelta(days=90))
 
     async def stop(self, *nodes: Node) -> None:
         """Stop nodes, and record a failure for each node that crashed or had to be killed."""
@@ -95,7 +97,9 @@ async def partial_upgrade(soak: Soak) -> str:
 
 
 async def upgrade(soak: Soak) -> str:
-    return await _restart_with(soak, soak.current, soak.cluster.nodes)
+    result = await _restart_with(soak, soak.current, soak.cluster.nodes)
+    soak.is_upgraded = True
+    return result
 
 
 async def rollback(soak: Soak) -> str:
@@ -131,7 +135,7 @@ async def start_of_archiver(soak: Soak) -> str:
 async def start_of_gateway(soak: Soak) -> str:
     """It follows the upgrades, because nodes of 0.7.0 cannot roll back to a savepoint."""
     address = await soak.added.enter_async_context(soak.cluster.gateway("postgres", code=soak.current))
-    token = await soak.token("writer", LEDGER, nested.TABLE)
+    token = await soak.token("writer", ledger=LEDGER, table=nested.TABLE)
     soak.orders = asyncio.create_task(
         nested.run(f"postgresql://soak:{token}@{address}/{LEDGER}", soak.record)
     )

@@ -143,7 +143,8 @@ def test_a_run_without_samples_has_not_shown_that_nothing_leaks():
 @pytest.mark.parametrize(("seconds", "pauses"), [([5], 0), ([2, 8], 1), ([6], 1), ([4], 1), ([], 1)])
 def test_a_long_pause_is_found_anywhere_in_the_run(seconds, pauses):
     found = judge.check_service(
-        [*map(put, seconds)], Record(began_ns=0, elapsed_s=10, verified_reads=1, proved_sums=1)
+        [*map(put, seconds)],
+        Record(began_ns=0, elapsed_s=10, verified_reads=1, proved_sums=1, verified_writes=1),
     )
     assert promises(found) == ["writes pause only briefly"] * pauses
 
@@ -155,6 +156,7 @@ def test_a_failed_put_does_not_end_a_pause():
         "every put succeeds",
         "reads are verified",
         "sums are proved",
+        "writes are verified",
     ]
 
 
