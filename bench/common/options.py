@@ -25,11 +25,11 @@ Data = Annotated[
 ]
 
 
-def chosen(only: str, parts: Collection[str]) -> list[str]:
+def chosen(only: str, parts: Collection[str], option: str = "--only") -> list[str]:
     """The parts in a list such as "page,get", or all parts, in their order. Raises BenchmarkError."""
     names = set(only.split(",") if only else parts)
     if unknown := names.difference(parts):
-        raise BenchmarkError(f"there is no part {min(unknown)!r}; --only takes {', '.join(parts)}")
+        raise BenchmarkError(f"there is no part {min(unknown)!r}; {option} takes {', '.join(parts)}")
     return [each for each in parts if each in names]
 
 

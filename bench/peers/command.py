@@ -22,6 +22,7 @@ def peers(
     *,
     quick: bool = False,
     only: str = "",
+    work: str = "",
     documents: Documents | None = None,
     seconds: Seconds | None = None,
     rounds: Repeats | None = None,
@@ -36,6 +37,7 @@ def peers(
     ----------
     quick: measure a small ledger in one short round
     only: one part: stele (alone), etcd or immudb
+    work: beside immudb, only the rows of this work, such as verified_write,indexed,newest
     documents: number of documents that each system gets first; by default a million, and a fifth for immudb
     seconds: duration of a round; beside etcd with one connection, a third of it
     rounds: how often the systems take turns in each case
@@ -44,6 +46,7 @@ def peers(
     immudb_python: a Python that has the package immudb-py; by default this one
     """
     parts = chosen(only, ("stele", "etcd", "immudb"))
+    works = chosen(work, through_clients.WORKS, "--work")
     server = etcd.program() if "etcd" in parts else None
     if only and "etcd" in parts and server is None:
         raise BenchmarkError(f"etcd is missing: build it with `{etcd.HOW_TO_BUILD}`")
@@ -60,7 +63,9 @@ def peers(
         if parts != ["immudb"]:
             uvloop.run(_beside_etcd(codes, server, folder, plan(limits.PEERS_ETCD), show))
         if programs is not None:
-            uvloop.run(through_clients.run(codes[0], programs, folder, plan(limits.PEERS_IMMUDB), show))
+            uvloop.run(
+                through_clients.run(codes[0], programs, folder, plan(limits.PEERS_IMMUDB), works, show)
+            )
 
 
 async def _beside_etcd(

@@ -40,7 +40,7 @@ class ImmudbUser:
 
     def connect(self, clients: int) -> None:
         while len(self._clients) < clients:
-            self._clients.append(self._opened(verifies=not self._clients))
+            self._clients.append(self._opened(verifies=True))
 
     def reconnect(self) -> None:
         for client in self._clients:
@@ -92,7 +92,8 @@ class ImmudbUser:
         self._retried(lambda: client.set(shop.fresh_key().encode(), _document()))
 
     def verified_write(self, client: Any) -> None:
-        shop.check(client.verifiedSet(shop.fresh_key().encode(), _document()).verified, True)
+        key = shop.fresh_key().encode()
+        self._retried(lambda: shop.check(client.verifiedSet(key, _document()).verified, True))
 
     def verified_read(self, client: Any) -> None:
         json.loads(client.verifiedGet(shop.read_key().encode()).value)

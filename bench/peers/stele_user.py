@@ -72,9 +72,7 @@ class SteleUser:
         await self._ledger.put("kv", shop.fresh_key(), shop.document())
 
     async def verified_write(self) -> None:
-        key, data = shop.fresh_key(), shop.document()
-        await self._ledger.put("kv", key, data)
-        shop.check((await self._ledger.get("kv", key, verify=True)).data, data)
+        await self._ledger.put("kv", shop.fresh_key(), shop.document(), verify=True)
 
     async def verified_read(self) -> None:
         await self._ledger.get("kv", shop.read_key(), verify=True)

@@ -8,7 +8,7 @@ import json
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from itertools import count
@@ -33,13 +33,19 @@ _ONE_NODE = (
     ("writes", "write", 1),
     (f"writes, {_CLIENTS} clients", "write", _CLIENTS),
     ("verified writes", "verified_write", 1),
+    (f"verified writes, {_CLIENTS} clients", "verified_write", _CLIENTS),
     ("verified reads", "verified_read", 1),
     (f"transfers, {_CLIENTS} clients", "transfer", _CLIENTS),
     (f"queries of {shop.TENANT_ROWS} rows by an index", "indexed", 1),
     ("queries of the newest ten rows", "newest", 1),
     ("filters without an index", "filter", 1),
 )
-_THREE_NODES = ((f"three nodes: writes, {_CLIENTS} clients", "write", _CLIENTS),)
+_THREE_NODES = (
+    (f"three nodes: writes, {_CLIENTS} clients", "write", _CLIENTS),
+    ("three nodes: verified writes", "verified_write", 1),
+)
+WORKS = ("load", *dict.fromkeys(operation for _, operation, _ in _ONE_NODE), "restart")
+_NEED_EVENTS = frozenset({"load", "indexed", "newest", "filter", "restart"})
 _BLOCK_SIZE_BYTES = 1 << 16
 
 
@@ -94,8 +100,10 @@ async def _order(user: asyncio.subprocess.Process, order: Sequence[object]) -> A
     return json.loads(line)
 
 
-async def run(code: Code, programs: Programs, folder: Path, plan: Plan, report: Report) -> None:
-    """Raises BenchmarkError for a wrong answer."""
+async def run(
+    code: Code, programs: Programs, folder: Path, plan: Plan, works: Collection[str], report: Report
+) -> None:
+    """Measures the rows of some WORKS. Raises BenchmarkError for a wrong answer."""
 
     def add(title: str, rounds: Sequence[Sequence[float]], *, is_rate: bool = True) -> None:
         own, *theirs = map(fmean, rounds)
@@ -103,22 +111,30 @@ async def run(code: Code, programs: Programs, folder: Path, plan: Plan, report: 
 
     async def add_rates(cases: Sequence[tuple[str, str, int]]) -> None:
         for title, operation, clients in cases:
-            measure = partial(Side.per_s, operation=operation, clients=clients, seconds=plan.seconds)
-            add(f"{title}, a second", await _turns(sides, plan.rounds, measure))
+            if operation in works:
+                measure = partial(Side.per_s, operation=operation, clients=clients, seconds=plan.seconds)
+                add(f"{title}, a second", await _turns(sides, plan.rounds, measure))
 
-    report(f"\n{programs.version()}, {plan.documents:,} rows")
-    report(head("work", "Stele", "immudb", "immudb, tuned", "÷ the better"))
-    async with _started(code, programs, folder, 1, plan.documents) as sides:
+    async def add_load() -> None:
         add("rows in bulk with an index, a second", await _load(sides, plan))
         await came_to_rest([each.servers for each in sides], limits.REST_TIMEOUT_S)
         add("memory after that load, MB", [[each.memory_mb()] for each in sides], is_rate=False)
         add("disk after that load, MB", [[_used_bytes(each.data) / 1e6] for each in sides], is_rate=False)
+
+    rows = plan.documents if _NEED_EVENTS.intersection(works) else 0
+    report(f"\n{programs.version()}, {rows:,} rows")
+    report(head("work", "Stele", "immudb", "immudb, tuned", "÷ the better"))
+    async with _started(code, programs, folder, 1, rows) as sides:
+        if rows:
+            await add_load()
         await add_rates(_ONE_NODE)
-        add("a restart after a kill, s", await _turns(sides, plan.rounds, Side.restart_s), is_rate=False)
+        if "restart" in works:
+            add("a restart after a kill, s", await _turns(sides, plan.rounds, Side.restart_s), is_rate=False)
         for side in sides:
             expect((await side.order("balance"))[0], [shop.ACCOUNTS * shop.OPENING_BALANCE])
-    async with _started(code, programs, folder, cluster.NODES, shop.TENANT_ROWS) as sides:
-        await add_rates(_THREE_NODES)
+    if any(operation in works for _, operation, _ in _THREE_NODES):
+        async with _started(code, programs, folder, cluster.NODES, 0) as sides:
+            await add_rates(_THREE_NODES)
 
 
 async def _load(sides: Sequence[Side], plan: Plan) -> list[list[float]]:
