@@ -12,8 +12,10 @@ from chaos.lifecycle.state import Answers, has_content
 from chaos.lifecycle.world import IS_0_3_OR_LATER, KEYS, OPEN_TABLE, REFERENCED_TABLE, Copy, Impossible, World
 from chaos.model.ledgers import Table
 from stele.client import ConstraintViolation, Invalid, QueryWarning
-from stele.query.syntax.tokens import PERMISSIVE
+from stele.query.syntax import tokens
 
+_PERMISSIVE = getattr(tokens, "PERMISSIVE", "")
+"""Early releases lack the prefix, and are always permissive."""
 _KIND = "the past keeps its types"
 _QUESTIONS = (
     f"SELECT id, code, rate, day FROM {{}} BY id WHERE id IN {KEYS} ORDER BY id",  # noqa: S608
@@ -119,7 +121,7 @@ def _answer(copy: Copy, statement: str, **options: Any) -> str:
     """The rows as a text that shows types and scales. They may have several types, as in earlier releases."""
     with warnings.catch_warnings(action="ignore", category=QueryWarning):
         try:
-            return repr(copy.ledger.query(f"{PERMISSIVE} {statement}", **options))
+            return repr(copy.ledger.query(f"{_PERMISSIVE} {statement}", **options))
         except Invalid:
             return "refused"
 
