@@ -55,6 +55,7 @@ class Proxy:
         self.losses = 0
         self.method = None
         self.dropped_headers = {"Content-Length"}
+        self.added_headers = {}
 
 
 @pytest.fixture
@@ -77,7 +78,7 @@ def opened(single, accounts, trust, proxy):
             method = (writes and proxy.method) or request.method
             headers = {
                 name: each for name, each in request.headers.items() if name not in proxy.dropped_headers
-            }
+            } | (proxy.added_headers if "proof=true" in path and writes else {})
             async with http.request(method, url_of(single) + path, data=body, headers=headers) as sent:
                 text = await sent.read()
             if writes and "proof=true" in path and sent.ok:
@@ -520,3 +521,113 @@ def test_the_blocking_client(single, accounts):
         assert json.loads(ledger.put("t", "b", {}, verify=True).receipt())["key"] == "b"
         (made,) = ledger.transact(work, verify=True).committed.revisions
         assert json.loads(made.receipt())["proof"]["document"]["revision"]["data"] == {"n": 1001}
+
+
+@pytest.mark.parametrize(
+    ("operation", "extra_key", "is_hidden"),
+    [(Update("t", "a", add={"n": 5}), "a", True), (Delete("t", "b"), "z", False)],
+)
+async def test_a_block_has_only_what_was_sent(operation, extra_key, is_hidden, opened, proxy):
+    extra = {"op": "put", "table": "t", "key": extra_key, "data": {"n": 0}}
+    proxy.request = lambda path, body: (
+        path,
+        json.dumps({"operations": [extra, *json.loads(body)["operations"]]}).encode(),
+    )
+    proxy.response = lambda members: members | {"revisions": members["revisions"][is_hidden:]}
+    async with opened() as ledger:
+        with pytest.raises(VerificationFailed, match="not sent"):
+            await ledger.write([operation], verify=True)
+
+
+async def test_a_lost_condition_on_a_written_document_fails(opened, proxy, books):
+    await run(books, "CREATE TABLE users (id int PRIMARY KEY)")
+    await books.delete("t", "b")
+    async with opened() as ledger:
+        assert (await CALLS["put"](ledger, if_absent=True)).version == 2
+        twice = [Put("t", "b", {})] * 2
+        await ledger.write(twice, conditions=[{"table": "t", "key": "b", "version": 2}], verify=True)
+        added = await ledger.add("users", {"id": 1}, verify=True)
+        proxy.dropped_headers.add("If-None-Match")
+        with pytest.raises(VerificationFailed, match="not what was sent"):
+            await CALLS["put"](ledger, if_absent=True)
+        proxy.request = replacing('"key":"b","version"', '"key":"z","version"')
+        with pytest.raises(VerificationFailed, match="not what was sent"):
+            await CALLS["write"](ledger, conditions=[{"table": "t", "key": "b", "version": None}])
+        proxy.request = dropping_an_operation
+        with pytest.raises(VerificationFailed, match="not what was sent"):
+            await ledger.write(twice[:1], conditions=[{"table": "t", "key": "b", "version": 0}], verify=True)
+        proxy.method, proxy.request = "PUT", replacing("/documents", f"/documents/{added.key}")
+        with pytest.raises(VerificationFailed, match="not what was sent"):
+            await ledger.add("users", {"id": 1}, verify=True)
+
+
+@pytest.mark.parametrize("call", SOME_CALLS)
+async def test_a_block_has_the_context_that_was_sent(call, opened, proxy, books):
+    async with opened() as ledger:
+        own = ledger.with_context({"user": "Adä", "n": 1.0})
+        await CALLS[call](own)
+        for sender, headers in [(own, {"Stele-Context": "{}"}), (ledger, {"Stele-Context": "{}"}), (own, {})]:
+            await books.put("t", "b", {})
+            proxy.dropped_headers.add("Stele-Context")
+            proxy.added_headers = headers
+            with pytest.raises(VerificationFailed, match="context"):
+                await CALLS[call](sender)
+
+
+async def test_a_repeat_with_another_or_an_erased_context_is_not_called_forged(opened, proxy):
+    async with opened() as ledger:
+        own = ledger.with_context({"user": "Ada"})
+        first = await CALLS["put"](own, idempotency_key="k")
+        assert await CALLS["put"](own, idempotency_key="k") == first
+        for other in (ledger, ledger.with_context({"user": "Bob"})):
+            with pytest.raises(WriteUnverified, match="context"):
+                await CALLS["put"](other, idempotency_key="k")
+        # As after an erasure between the commit and its response.
+        proxy.response = lambda members: members | {"context": members["context"] | {"salt": None}}
+        with pytest.raises(WriteUnverified, match="context"):
+            await CALLS["put"](own, idempotency_key="k")
+
+
+async def test_a_read_without_a_proof_refutes_nothing(opened, proxy):
+    async def unknown():
+        return problem("ledger-unknown", 404)
+
+    async def undoing(transaction):
+        await transaction.put("t", "new", {})
+        await transaction.delete("t", "new")
+
+    async with opened() as ledger:
+        proxy.response, proxy.read = without_proofs, unknown
+        with pytest.raises(WriteUnverified):
+            await CALLS["put"](ledger)
+        with pytest.raises(WriteUnverified):
+            await ledger.transact(undoing, verify=True)
+        proxy.response = lambda members: members | {"extends": None}
+        with pytest.raises(WriteUnverified):
+            await CALLS["put"](ledger)
+
+
+@pytest.mark.parametrize("action", ["SET NULL", "CASCADE"])
+async def test_a_cascade_is_not_called_forged(action, opened, books):
+    await run(books, "CREATE TABLE users (id int PRIMARY KEY)")
+    await run(
+        books, f"CREATE TABLE carts (id int PRIMARY KEY, buyer int REFERENCES users ON DELETE {action})"
+    )
+    users = [(await books.add("users", {"id": n})).key for n in range(4)]
+    for n in range(2):
+        await books.add("carts", {"id": n, "buyer": n})
+
+    def deleting(n, *, puts):
+        async def work(transaction):
+            if puts:
+                await transaction.put("carts", users[n], {"id": n, "buyer": n})
+            await transaction.delete("users", users[n])
+
+        return work
+
+    async with opened() as ledger:
+        await ledger.with_context({"user": "Ada"}).transact(deleting(0, puts=False), verify=True)
+    for n in (1, 2):
+        async with opened() as ledger:
+            with pytest.raises(WriteUnverified, match="foreign key"):
+                await ledger.transact(deleting(n, puts=True), verify=True)

@@ -1,5 +1,6 @@
 """The installed TypeScript client against one node. The tests in client/ run in Node.js."""
 
+import asyncio
 import json
 import re
 import shutil
@@ -8,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from stele.client import BlockingClient, TrustPolicy
+from stele.client import BlockingClient, Client, TrustPolicy
+from stele.client.queries.postgres import Statement
 from stele.format.api_token import key_id_of, new_token, token_hash
 from tests.cluster.members import Members
 from tests.commands import stele, steled
@@ -65,6 +67,14 @@ def test_suites_pass_in_nodejs(application):
         run("node", "--test", "--test-reporter=spec", *suites, cwd=application)
 
 
+async def create_tables_with_cascades(url):
+    child = "(id int PRIMARY KEY, buyer int REFERENCES users ON DELETE"
+    async with Client(url) as client:
+        for table in ("users (id int PRIMARY KEY)", f"carts {child} CASCADE)", f"orders {child} SET NULL)"):
+            async for _ in client.ledger("bank").postgres().run(Statement(f"CREATE TABLE {table}")):
+                pass
+
+
 def test_verified_writes_check_what_was_sent_and_their_receipts_pass_in_python(application):
     script = """
         import { connect, trust } from "./support.js";
@@ -75,6 +85,7 @@ def test_verified_writes_check_what_was_sent_and_their_receipts_pass_in_python(a
         console.log(JSON.stringify(made.map((each) => each.receipt())));"""
     with ServedNode(application) as node:
         policy = prepare(application, node.url)
+        asyncio.run(create_tables_with_cascades(node.url))
         run("node", "--test-reporter=spec", "verified.js", cwd=application)
         receipts = json.loads(evaluate(application, script))
     for version, text in enumerate(receipts):

@@ -24,7 +24,7 @@ from stele.format.limits import (
 from stele.format.signed_write import Signature, Signed, check_new_assertion
 from stele.format.times import parse_time
 from stele.rules.updates import FIELDS_MAX as UPDATE_FIELDS_MAX
-from stele.verify.authors import AuthorProof
+from stele.verify.authors import AuthorProof, ShownContext
 from stele.verify.proof_shape import BlockProof, DocumentProof, ShownBlock
 from stele.verify.receipt import Claim
 from stele.wire import cluster, documents, transactions
@@ -210,6 +210,8 @@ class ProvedCommitted(transactions.Committed, frozen=True):
 
     revisions: list[ProvedRevision]  # type: ignore[assignment]  # Lists are invariant.
     info: BlockInformation | UnsetType = UNSET
+    context: ShownContext | UnsetType = UNSET
+    other_context: bool | UnsetType = UNSET
     extends: Consistency | UnsetType = UNSET
 
 
@@ -218,6 +220,8 @@ class SessionCommitted(transactions.SessionCommitted, frozen=True):
 
     revisions: list[ProvedRevision]  # type: ignore[assignment]  # Lists are invariant.
     info: BlockInformation | UnsetType = UNSET
+    context: ShownContext | UnsetType = UNSET
+    other_context: bool | UnsetType = UNSET
     extends: Consistency | UnsetType = UNSET
 
 
@@ -229,6 +233,8 @@ class Written(transactions.Written, frozen=True):
     types: Omitted[Types | None] = None
     proof: DocumentProof | UnsetType = UNSET
     info: BlockInformation | UnsetType = UNSET
+    context: ShownContext | UnsetType = UNSET
+    other_context: bool | UnsetType = UNSET
     extends: Consistency | UnsetType = UNSET
 
 

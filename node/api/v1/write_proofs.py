@@ -17,13 +17,16 @@ from msgspec import Raw, json
 from node import limits
 from node.access.roles import require
 from node.api.edge.answers import encode
+from node.api.edge.context import sent_context
 from node.api.edge.failures import problem_of
 from node.api.edge.parameters import WriteQuery
 from node.api.edge.route import Call
 from node.problems import Problem
-from node.service.proofs import Proofs, Prover, demand_of
+from node.service.proofs import PlacedLeaves, Proofs, Prover, demand_of
 from node.service.views import Reading
+from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.value_types import declared_types
+from stele.verify.authors import ShownContext
 from storage.commands import Operation
 from storage.view import Revision, View
 
@@ -47,6 +50,7 @@ async def with_proofs(
     response = json.decode(body)
     try:
         response["info"] = Raw(proofs.store.journal(call.names[0]).recent_block(response["seq"]).information)
+        _add_context(call, query, proofs, response)
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.WRITE_PROOFS_TIMEOUT_S):
                 await _add_proofs(call, query, proofs, response, sent)
@@ -56,15 +60,26 @@ async def with_proofs(
     return encode(response)
 
 
+def _add_context(call: Call, query: WriteQuery, proofs: Proofs, response: Members) -> None:
+    """Show the block's context, as the history of a written table does. Without it, no client can verify."""
+    ledger, tables = call.names[0], {each["table"] for each in response.get("revisions", [response])}
+    check_provable(call, query, tables)  # A repeated commit has no session to check.
+    view = proofs.store.view(ledger)
+    found = view.get(CONTEXTS_TABLE, response["tx"]) if tables and view.table(CONTEXTS_TABLE) else None
+    if found is not None:
+        placed = PlacedLeaves().get(proofs.store.journal(ledger), found)
+        salt = found.salt.hex() if found.erased_by is None else None
+        response["context"] = ShownContext(placed.leaf, found.leaf_index, placed.place.leaf_path or "", salt)
+    if sent_context(call) != (b"" if found is None else found.payload):
+        response["other_context"] = True
+
+
 async def _add_proofs(
     call: Call, query: WriteQuery, proofs: Proofs, response: Members, sent: Sequence[Operation]
 ) -> None:
     ledger, made = call.names[0], response.get("revisions", [response])
     if len(made) > limits.WRITE_PROOFS_MAX:
         return
-    check_provable(
-        call, query, {each["table"] for each in made}
-    )  # A repeated commit has no session to check.
 
     def prove(prover: Prover, _: View) -> list[Members]:
         found = [_revision(prover.view, each, each["version"]) for each in made]

@@ -25,6 +25,15 @@ class ContextProof(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     leaf_path: shape.Path
 
 
+class ShownContext(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The leaf of a block's context, and its path to the header. An erased context has no `salt`."""
+
+    leaf: shape.Leaf
+    index: shape.Count
+    leaf_path: shape.Path
+    salt: str | None = None
+
+
 class AuthorProof(msgspec.Struct, frozen=True, omit_defaults=True):
     """What links a revision's principal and context to the header of its block. Either may be withheld."""
 
@@ -49,7 +58,15 @@ def check_context(header: shape.Header, proof: AuthorProof, context: dict[str, A
         raise Malformed(f"{what}: there is no proof of it")
     salt = shape.decode_hex(shown.salt, shape.HASH_SIZE_BYTES, f"{what}: salt")
     commitment = sha256(salt + _canonical(context)).hexdigest()
-    leaf = _canonical(msgspec.to_builtins(shape.Leaf(commitment, header.tx, "put", None, shown.table, 0)))
+    leaf = shape.Leaf(commitment, header.tx, "put", None, shown.table, 0)
+    check_context_leaf(header, ShownContext(leaf, shown.index, shown.leaf_path))
+
+
+def check_context_leaf(header: shape.Header, shown: ShownContext) -> None:
+    """Raise VerificationError unless the leaf is that of the block's context."""
+    what, leaf = f"block {header.seq}: context", _canonical(msgspec.to_builtins(shown.leaf))
+    if (table_name(shown.leaf.table), shown.leaf.key) != (CONTEXTS_TABLE, header.tx):
+        raise Malformed(f"{what}: the leaf is that of a document")
     root = shape.decode_hex(header.revision_root, shape.HASH_SIZE_BYTES, f"{what}: revision_root")
     path = shape.decode_hashes(shown.leaf_path, f"{what}: leaf_path")
     verify_inclusion(leaf_hash(leaf), shown.index, header.revision_count, path, root)

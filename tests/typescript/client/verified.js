@@ -258,3 +258,71 @@ test("a read gets its consistency proof in its response, and a false one is refu
   await deceived.get("t", "grown");
   await assert.rejects(deceived.put("t", "grown", {}, { verify }), { ...FORGED, code: "split-view" });
 });
+
+const withHeader = (name, value) => (url, init) => {
+  const headers = new Headers(init.headers);
+  if (value) headers.set(name, value);
+  else headers.delete(name);
+  return fetch(url, { ...init, headers });
+};
+const UNVERIFIED = { name: "WriteUnverified" };
+
+test("a block has only what was sent", async () => {
+  await direct.put("u", "a", { n: 1000 });
+  const extra = '"operations":[{"op":"put","table":"u","key":"a","data":{"n":0}},';
+  const [ledger] = through(editing((body) => body.revisions.shift(), altering('"operations":[', extra, fetch)));
+  for (const operation of [{ op: "update", add: { n: 5 } }, { op: "delete" }])
+    await assert.rejects(ledger.write([{ table: "u", key: "a", ...operation }], { verify }), FORGED);
+});
+
+test("a lost condition on a written document is refused", async () => {
+  await direct.put("u", "c", {});
+  await direct.delete("u", "c");
+  const put = (ledger) => ledger.put("u", "c", {}, { verify, ifAbsent: true });
+  assert.equal((await put(direct)).version, 2);
+  await assert.rejects(put(through(withHeader("If-None-Match"))[0]), FORGED);
+  const place = { table: "u", key: "c" };
+  const twice = Array(2).fill({ op: "put", ...place, data: {} });
+  const write = (ledger, version) => ledger.write(twice, { verify, conditions: [{ ...place, version }] });
+  await write(direct, 3);
+  const [careless] = through(altering(/,"conditions":\[.*\]/, "", fetch));
+  for (const version of [null, 0]) await assert.rejects(write(careless, version), FORGED);
+
+  await direct.query("CREATE TABLE keyed (id INT PRIMARY KEY)");
+  const { key } = await direct.add("keyed", { id: 1 }, { verify });
+  const [replacing] = through((url, init) =>
+    isWrite(url, init) ? fetch(url.replace("?", `/${key}?`), { ...init, method: "PUT" }) : fetch(url, init),
+  );
+  await assert.rejects(replacing.add("keyed", { id: 1 }, { verify }), FORGED);
+});
+
+test("a block has the context that was sent", async () => {
+  const put = (ledger, context, options) => ledger.withContext(context).put("u", "x", {}, { verify, ...options });
+  const [ada, once] = [{ user: "Adä" }, { idempotencyKey: "context" }];
+  for (const [context, instead] of [[ada], [ada, "{}"], [null, "{}"]])
+    await assert.rejects(put(through(withHeader("Stele-Context", instead))[0], context), FORGED);
+  assert.equal((await put(direct, ada, once)).seq, (await put(direct, ada, once)).seq);
+  for (const other of [null, {}]) await assert.rejects(put(direct, other, once), UNVERIFIED);
+});
+
+test("a read without a proof refutes nothing", async () => {
+  const { status, type, text } = problem(404, "ledger-unknown");
+  const unknown = () => new Response(text, { status, headers: { "Content-Type": type } });
+  const [ledger] = through((url, init) => (url.includes("version=") ? unknown() : unproved(url, init)));
+  await ledger.get("u", "x");
+  await assert.rejects(ledger.put("u", "x", {}, { verify }), UNVERIFIED);
+});
+
+test("a cascade is not called forged", async () => {
+  const ledger = connect({ trust }).ledger("bank");
+  const work = (table, key, id) => async (tx) => {
+    if (table) await tx.put(table, key, { id, buyer: id });
+    await tx.delete("users", key);
+  };
+  const keys = [];
+  for (const id of [0, 1, 2, 3]) keys.push((await ledger.add("users", { id })).key);
+  for (const id of [0, 1]) await ledger.add("carts", { id, buyer: id });
+  await transacted(ledger, work(undefined, keys[0]));
+  for (const [table, id] of [["carts", 1], ["carts", 2], ["orders", 3]])
+    await assert.rejects(transacted(ledger, work(table, keys[id], id)), UNVERIFIED);
+});

@@ -23,7 +23,7 @@ class Sent(NamedTuple):
     """The writes of one call to one document, as JSON text.
 
     The new content is `data`, or else the previous revision, with `changes` applied. A delete has neither.
-    `key` is None if the node chooses it. `if_version` is the request's precondition.
+    `key` is None if the node chooses it. `if_version` and `if_absent` are preconditions.
     """
 
     table: str
@@ -31,6 +31,9 @@ class Sent(NamedTuple):
     data: bytes | None = None
     changes: tuple[bytes, ...] = ()
     if_version: int | None = None
+    if_absent: bool = False
+    may_cascade: bool = False
+    """An interactive transaction has deleted the document. Only then do foreign keys write to others."""
     may_vanish: bool = False
     """The transaction has put the document before. If it is new, a delete then leaves no revision."""
 
@@ -42,7 +45,8 @@ class Sent(NamedTuple):
         """These writes, and a later one of the same transaction."""
         if op == "update":
             return self._replace(changes=(*self.changes, body))
-        return Sent(self.table, self.key, body if op == "put" else None, may_vanish=self.data is not None)
+        later = Sent(self.table, self.key, body if op == "put" else None, may_vanish=self.data is not None)
+        return later._replace(may_cascade=self.may_cascade or op == "delete")
 
     def payload(self, entry: TableEntry, previous: bytes, stale: Iterable[str]) -> bytes:
         """The content in its stored form. `stale` are dropped columns that the leader has removed."""
@@ -60,10 +64,17 @@ class Sent(NamedTuple):
         return payload
 
 
+class _Condition(msgspec.Struct):
+    table: str = ""
+    key: str = ""
+    version: int | msgspec.UnsetType | None = msgspec.UNSET
+
+
 class _Members(msgspec.Struct):
     """The members of a transaction, of one of its operations, or of an update."""
 
     operations: list[msgspec.Raw] = []
+    conditions: list[_Condition] = []
     op: Op = "update"
     table: str = ""
     key: str = ""
@@ -76,32 +87,37 @@ class _Members(msgspec.Struct):
 def sent_in(body: bytes) -> list[Sent]:
     """The operations in a transaction's JSON text. Raises Invalid."""
     try:
-        texts = map(bytes, msgspec.json.decode(body, type=_Members).operations)
+        members = msgspec.json.decode(body, type=_Members)
+        texts = map(bytes, members.operations)
         operations = [(text, msgspec.json.decode(text, type=_Members)) for text in texts]
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise Invalid(f"this is not a transaction that can be verified: {error}") from error
-    return [
-        Sent(each.table, each.key, changes=(text,))
-        if each.op == "update"
-        else Sent(each.table, each.key, bytes(each.data) if each.op == "put" else None)
-        for text, each in operations
-    ]
+    versions = {(c.table, c.key): c.version for c in members.conditions if c.version is not msgspec.UNSET}
+    sent = []
+    for text, each in operations:
+        place = each.table, each.key
+        is_conditional = place in versions
+        version = versions.pop(place, None)  # It is about the state before the document's first operation.
+        data = bytes(each.data) if each.op == "put" else None
+        changes = (text,) if each.op == "update" else ()
+        sent.append(Sent(*place, data, changes, version, if_absent=is_conditional and version is None))
+    return sent
 
 
 def paired(sent: Sequence[Sent], revisions: Sequence[RevisionMade]) -> tuple[list[Sent | None], list[Sent]]:
     """Return the write behind each revision, and the writes without a revision. Raises VerificationFailed.
 
-    Only a delete can cause revisions that were not sent, through foreign keys. They get None.
+    Revisions that foreign keys may have caused get None.
     """
     left: dict[tuple[str, str | None], list[Sent]] = {}
     for each in reversed(sent):
         left.setdefault((each.table, each.key), []).append(each)
     causes: list[Sent | None] = []
     versions: dict[tuple[str, str], int] = {}
-    has_delete = any(each.is_delete for each in sent)
+    may_cascade = any(each.may_cascade for each in sent)
     for made in revisions:
         place = made.table, made.key
-        if made.version <= versions.get(place, -1) or not (left.get(place) or has_delete):
+        if made.version <= versions.get(place, -1) or not (left.get(place) or may_cascade):
             raise VerificationFailed(f"version {made.version} of {made.key!r} in {made.table!r} was not sent")
         versions[place] = made.version
         causes.append(left[place].pop() if left.get(place) else None)

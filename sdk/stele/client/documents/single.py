@@ -69,13 +69,15 @@ class Documents:
         With `verify`, the call also proves that the signed journal has this revision with the content that
         was sent, not that it is still the current one. The result's `receipt()` then needs no request. It
         takes a trust policy and the permission to read the table. After the commit, the only errors are
-        VerificationFailed and WriteUnverified.
+        VerificationFailed and WriteUnverified. The context and a condition on the version or absence of a
+        written document are proved too, but not other conditions, the reads of `transact`, or the other
+        documents in the block of a `transact` that deletes, which foreign keys may have changed.
 
         `if_version`: only if the document is at this version. `if_absent`: only if it does not exist. Raises
         VersionMismatch, Invalid, NotFound (no such table), OutcomeUnknown.
         """
-        sent = Sent(table, key_text(key), encode_json(data, "data"), if_version=if_version)
-        return await self._write(sent, if_absent, idempotency_key, verify)
+        sent = Sent(table, key_text(key), encode_json(data, "data"), (), if_version, if_absent)
+        return await self._write(sent, idempotency_key, verify)
 
     async def add(
         self, table: str, data: Json, *, idempotency_key: Key | None = None, verify: bool = False
@@ -91,7 +93,7 @@ class Documents:
             key = derived or hashlib.sha256(repeat_key.encode()).hexdigest()[:32]
             return await self._signing.write_signed(
                 Put(table, key, Raw(body)),
-                self._sender(Sent(table, key, body), verify),
+                self._sender(Sent(table, key, body, if_absent=derived is not None), verify),
                 if_absent=derived is not None,
                 idempotency_key=repeat_key,
             )
@@ -150,12 +152,12 @@ class Documents:
         """Write a revision without data. The document is then Gone; its history stays. See `put`."""
         sent = Sent(table, key_text(key), if_version=if_version)
         try:
-            return await self._write(sent, False, idempotency_key, verify)
+            return await self._write(sent, idempotency_key, verify)
         except NotFound as error:
             hint_at_key(error, key)
             raise
 
-    async def _write(self, sent: Sent, if_absent: bool, repeat_key: Key | None, verify: bool) -> Written:
+    async def _write(self, sent: Sent, repeat_key: Key | None, verify: bool) -> Written:
         table, key, body = sent.table, cast(str, sent.key), sent.data
         path = checked_path(self._session, table, key)
         documents = [(self._session.name, table, key)]
@@ -165,14 +167,14 @@ class Documents:
                     Delete(table, key) if body is None else Put(table, key, Raw(body)),
                     self._sender(sent, verify),
                     if_version=sent.if_version,
-                    if_absent=if_absent,
+                    if_absent=sent.if_absent,
                     idempotency_key=repeat_key,
                 )
         request = Request(
             "DELETE" if body is None else "PUT",
             path,
             body=body,
-            headers=_precondition(sent.if_version, if_absent),
+            headers=_precondition(sent.if_version, sent.if_absent),
             idempotency_key=idempotency_key_of(repeat_key),
             documents=documents,
         )

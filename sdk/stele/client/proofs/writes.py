@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from stele.client.documents.sent import Sent, paired
 from stele.client.documents.updates import typed_revision
-from stele.client.errors import Gone, Invalid, NotFound, VerificationFailed, WriteUnverified
+from stele.client.errors import Gone, Invalid, NotFound, Rollback, VerificationFailed, WriteUnverified
 from stele.client.limits import PROOFS_AT_ONCE, VERIFIED_DOCUMENTS_MAX, VERIFY_GRACE_S
 from stele.client.proofs.reads import Floor, ProvedReads, Question, checked, note_of, withhold
 from stele.client.proofs.receipts import revision_receipt
@@ -25,16 +25,19 @@ from stele.client.session import LedgerSession
 from stele.client.transport.http import Request
 from stele.client.transport.response import Answer
 from stele.format.block import commitment
-from stele.format.canonical import canonicalize
+from stele.format.canonical import canonicalize, parse
 from stele.format.errors import CanonicalError
 from stele.format.names import table_number
 from stele.rules.conversion import payload_key
 from stele.rules.errors import ConstraintViolated
 from stele.rules.redeclaration import dropped_columns
+from stele.rules.references import keys_of
 from stele.rules.table import TableEntry
 from stele.rules.value_types import declared_types
+from stele.verify.authors import ShownContext, check_context_leaf
 from stele.verify.document import with_data
 from stele.verify.entry import Fact, Moment
+from stele.verify.shape import Header
 from stele.wire.journal import Consistency
 from stele.wire.transactions import Committed, RevisionMade, Updated, Written
 
@@ -49,6 +52,9 @@ class _Shown(msgspec.Struct):
     previous: dict[str, Any] | None = None
     data: dict[str, Any] | None = None
     info: dict[str, Any] = {}
+    context: ShownContext | None = None
+    other_context: bool = False
+    """The node's claim that a repeat has sent another context than the first request."""
     extends: Consistency | None = None
     revisions: list[_Shown] | None = None
 
@@ -80,6 +86,8 @@ class WriteCheck:
         self.sent = list(sent)
         self._floor, self._deadline_s = Floor(), 0.0
         self._body, self._info_hash = b"{}", ""
+        self._shown, self._may_cascade = _Shown(), False
+        self._header: dict[str, Any] = {}
         self._admitted: set[str] = set()
 
     async def fetch(self, request: Request, kind: type[R]) -> R:
@@ -94,6 +102,7 @@ class WriteCheck:
         guard = await session.guard()
         self._floor = Floor(guard.newest())
         self._deadline_s = self._deadline_s or asyncio.get_running_loop().time() + session.transport.timeout_s
+        self._may_cascade = any(each.may_cascade for each in self.sent)
         request.query = guard.query() | self._floor.since_query()
         answer = await session.call(request)
         self._body = answer.body
@@ -113,12 +122,15 @@ class WriteCheck:
                 proved: R = await self._session.with_quorum(
                     lambda: self._checked(result, offers.pop() if offers else _Shown())
                 )
+                if result is not None:
+                    self._check_block(len(result.revisions) if isinstance(result, Committed) else 1)
                 return proved
         except asyncio.CancelledError as cancellation:
             cancellation.add_note(fact)
             raise
         except Exception as cause:
-            error = cause if isinstance(cause, VerificationFailed) else WriteUnverified("")
+            is_denial = isinstance(cause, Rollback) and cause.seen is None  # Nothing signed backs it.
+            error = cause if isinstance(cause, VerificationFailed) and not is_denial else WriteUnverified("")
             error.args = (f"{fact}. It is not verified: {str(cause) or 'the time is over'}",)
             error.may_have_happened, error.idempotency_key, error.written = True, key, result
             raise error from (cause.__cause__ if error is cause else cause)
@@ -129,13 +141,35 @@ class WriteCheck:
         self._session.note_written(result.seq)
         self._floor = Floor(self._floor.remembered, result.seq)
         try:
-            shown = msgspec.json.decode(self._body, type=_Shown)
+            shown = self._shown = msgspec.json.decode(self._body, type=_Shown)
             self._info_hash = hashlib.sha256(canonicalize(shown.info)).hexdigest()
         except (msgspec.DecodeError, CanonicalError) as error:
             raise VerificationFailed(f"the proofs are malformed: {error}") from error
         if shown.info.get("idempotency_key") != idempotency_key:
             raise VerificationFailed("the response is not for this request")
         return shown
+
+    def _check_block(self, count: int) -> None:
+        """Verify that the block has the sent context, and otherwise only the `count` verified revisions."""
+        if not self._header:
+            return  # All that was sent is proved to have vanished.
+        shown, sent = self._shown.context, self._session.context_header
+        if shown is not None:
+            header = msgspec.convert(self._header, Header)
+            checked("the context is not proved", "", partial(check_context_leaf, header, shown))
+        if self._header["revision_count"] != count + (shown is not None) and not self._may_cascade:
+            raise VerificationFailed("the block has revisions that were not sent")
+        if shown is None or sent is None:
+            is_sent = shown is None and sent is None
+        elif shown.salt is None:
+            raise Gone("the context of the block was erased")
+        else:
+            opened = commitment(bytes.fromhex(shown.salt), parse(sent.encode())[1])
+            is_sent = opened.hex() == shown.leaf.commitment
+        if not is_sent and self._shown.other_context:
+            raise WriteUnverified("the first request with this key had another context, or it was erased")
+        if not is_sent:
+            raise VerificationFailed("the block has another context than was sent")
 
     async def _checked(self, result: Written | Committed | None, shown: _Shown) -> Any:
         if isinstance(result, Written):
@@ -146,8 +180,11 @@ class WriteCheck:
         causes, missing = paired(self.sent, [] if result is None else result.revisions)
         for sent in missing:
             asked = Question(sent.table, sent.key or "")
-            if not (sent.is_delete and sent.may_vanish and await self._is_absent(asked)):
+            may_vanish = sent.may_vanish if sent.is_delete else self._may_cascade
+            if not (may_vanish and await self._is_absent(asked)):
                 raise VerificationFailed(f"the block lacks the write of {asked}")
+            if not sent.is_delete:
+                raise WriteUnverified(f"a foreign key may have deleted {asked}")
         if result is None:
             return None
 
@@ -173,8 +210,8 @@ class WriteCheck:
         found = await self._proved(asked, shown.proof, extends)
         fact, entry, signer = found.fact, found.entry, self._session.signer
         at = block.at.isoformat(timespec="microseconds").replace("+00:00", "Z")
-        info_hash = found.proof["document"]["revision"]["place"]["header"]["info"]
-        if (fact.seq, fact.tx, fact.at, info_hash) != (block.seq, block.tx, at, self._info_hash):
+        header = self._header = found.proof["document"]["revision"]["place"]["header"]
+        if (fact.seq, fact.tx, fact.at, header["info"]) != (block.seq, block.tx, at, self._info_hash):
             raise VerificationFailed(f"version {fact.version} of {asked} was written by another request")
         if found.entry_seq > fact.seq:
             entry = (await self._reads.table_at(fact.seq, found.table_id, asked)).entry or entry
@@ -186,9 +223,13 @@ class WriteCheck:
             is_sent = fact.op == "delete" if sent.is_delete else found.commits_to(payload)
         except (CanonicalError, ConstraintViolated, ValueError):
             is_sent = False
+        if not is_sent and self._may_cascade and keys_of(entry):
+            raise WriteUnverified(f"a foreign key may have changed {asked}")
         if is_sent and sent.key is None:
             derived = payload_key(entry.declaration, payload)
             is_sent = fact.version == 0 if derived is None else derived == made.key
+        if is_sent and (sent.if_absent or sent.key is None):
+            is_sent = await self._was_absent(asked, fact)
         if not is_sent or sent.if_version not in (None, fact.version - 1):
             raise VerificationFailed(f"version {fact.version} of {asked} is not what was sent")
         if signer is not None and signer.verifier_key() not in fact.signers:
@@ -208,10 +249,21 @@ class WriteCheck:
         before = Question(asked.table, asked.key, fact.version - 1)
         data = None
         if fact.version > 0:
-            data = (await self._proved(before, shown.previous, None, has_data=True)).fact.data
+            previous = (await self._proved(before, shown.previous, None, has_data=True)).fact
+            if previous.seq == fact.seq and self._may_cascade:  # Otherwise `_check_block` notices.
+                raise VerificationFailed(f"version {previous.version} of {asked} was not sent")
+            data = previous.data
         if data is None:
             raise VerificationFailed(f"the update of {asked} follows no document")
         return canonicalize(data)
+
+    async def _was_absent(self, asked: Question, fact: Fact) -> bool:
+        """Whether the document was new, deleted or erased when `fact` was written."""
+        if fact.version == 0:
+            return True
+        before = Question(asked.table, asked.key, fact.version - 1)
+        previous = (await self._proved(before, None, None, may_be_erased=True)).fact
+        return previous.op == "delete" or (previous.erased_by or fact.seq) < fact.seq
 
     async def _proved(
         self,
@@ -220,6 +272,7 @@ class WriteCheck:
         extends: Consistency | None,
         *,
         has_data: bool = False,
+        may_be_erased: bool = False,
     ) -> _Revision:
         """Verify the proof of a version, which is read if it is None. Content is checked if `has_data`."""
         guard, what = await self._session.guard(), f"version {asked.version} of {asked} is not proved"
@@ -241,7 +294,7 @@ class WriteCheck:
             raise Gone(f"another table has the name {asked.table!r} by now")
         if fact is None or proven.table is None or proven.entry is None:
             raise VerificationFailed(f"the journal has no version {asked.version} of {asked}", seen=note)
-        if fact.erased_by is not None:
+        if fact.erased_by is not None and not may_be_erased:
             raise Gone(f"block {fact.erased_by} has erased version {fact.version} of {asked}")
         return _Revision(fact, proven.table, proven.entry, proven.entry_seq, proof, salt)
 
@@ -253,7 +306,9 @@ class WriteCheck:
         try:
             shown = await self._session.fetch(Request("GET", path, query), _Shown)
         except NotFound as error:  # A delete has its proof in the error.
-            shown = _Shown(None if error.problem is None else error.problem.proof)
+            if error.problem is None or not error.problem.proof:
+                raise
+            shown = _Shown(error.problem.proof)
         return shown.proof or {}, shown.data, shown.extends
 
     async def _is_absent(self, asked: Question) -> bool:
@@ -262,4 +317,6 @@ class WriteCheck:
         asked = Question(asked.table, asked.key, None, None if seq is None else Moment(seq=seq))
         path, query = self._session.document_path(asked.table, asked.key), {"as_of_seq": str(seq)}
         found, _ = await self._reads.get_stored(path, {} if seq is None else query, asked, self._floor)
-        return isinstance(found, NotFound) and found.slug in ("not-found", "gone")
+        if isinstance(found, NotFound) and found.slug not in ("not-found", "gone"):
+            raise found
+        return isinstance(found, NotFound)

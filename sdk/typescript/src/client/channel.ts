@@ -20,12 +20,12 @@ export interface Binding {
 export class Channel {
   readonly transport: Transport;
   readonly binding: Binding;
-  readonly #context: string | undefined;
+  readonly context: string | undefined;
 
   constructor(transport: Transport, binding: Binding, context?: string) {
     this.transport = transport;
     this.binding = binding;
-    this.#context = context;
+    this.context = context;
   }
 
   /** -1 before the client's first write. */
@@ -49,7 +49,7 @@ export class Channel {
 
   /** Send a write. Later proofs must cover its block. */
   async write<T = object>(request: WriteRequest, options: WriteOptions): Promise<T> {
-    const headers = { ...request.headers, ...(this.#context && { "Stele-Context": this.#context }) };
+    const headers = { ...request.headers, ...(this.context && { "Stele-Context": this.context }) };
     const response = await followed(this, request, options.idempotencyKey, () =>
       this.call<T & Acknowledged>({ ...request, headers, writes: true }, options),
     );

@@ -6,7 +6,7 @@ import { type Field, inDeclaredForm, parsePath, type Step } from "../verify/decl
 import { Decimal, isDecimal } from "./decimal.js";
 import { decode } from "./decoding.js";
 import { isPlainObject } from "./encoding.js";
-import type { Operation, Update } from "./options.js";
+import type { Condition, Operation, Update } from "./options.js";
 import type { Target } from "./read-set.js";
 import type { Request } from "./transport.js";
 
@@ -15,18 +15,29 @@ export interface Sent extends Target {
   /** Null for a delete, and undefined if `updates` change the previous version. */
   data?: object | null;
   updates?: Update[];
+  /** The version that a condition requires before it. Null requires that there is no document. */
+  ifVersion?: number | null | undefined;
+  /** An interactive transaction has deleted the document. Only then do foreign keys write to others. */
+  mayCascade?: boolean;
 }
 
 /** The revisions that a request asks for. They come from its text, because the caller's objects may change. */
 export function sentIn({ method, path, body = "{}", targets }: Request): Sent[] {
   const op = method === "PATCH" ? "update" : method === "DELETE" ? "delete" : "put";
-  const members = decode<{ operations: Operation[] }>(body);
+  const members = decode<{ operations: Operation[]; conditions?: Condition[] }>(body);
   const single = { ...(op === "put" ? { data: members } : members), ...targets?.[0], op } as Operation;
-  return (path === "/transactions" ? members.operations : [single]).map((each) =>
-    each.op === "update"
-      ? { ...each, updates: [each] }
-      : { ...each, data: each.op === "put" ? each.data : null },
-  );
+  const { operations, conditions = [] } = path === "/transactions" ? members : { operations: [single] };
+  const versions = new Map<string, Sent["ifVersion"]>();
+  for (const each of conditions)
+    if ("version" in each) versions.set(`${each.table}/${each.key}`, each.version);
+  return operations.map((each) => {
+    const name = `${each.table}/${each.key}`;
+    const sent = { ...each, ifVersion: versions.get(name) };
+    versions.delete(name); // A condition is about the state before the document's first operation.
+    return each.op === "update"
+      ? { ...sent, updates: [each] }
+      : { ...sent, data: each.op === "put" ? each.data : null };
+  });
 }
 
 /** Convert a value from `decode` as a node does. One that does not fit stays, and equals no stored value. */

@@ -71,7 +71,11 @@ export interface KeyRange {
 export interface WriteOptions extends CallOptions {
   /** A repeated call with the same key writes once. Random by default. */
   idempotencyKey?: string | undefined;
-  /** Return only when it is proved that the journal has what was sent. Needs a trust policy. */
+  /**
+   * Return only when it is proved that the journal has what was sent. Needs a trust policy. The context and a
+   * condition on the version or absence of a written document are proved too, but not other conditions, the
+   * reads of `transact`, or the other documents in the block of a `transact` that deletes.
+   */
   verify?: boolean | undefined;
 }
 

@@ -154,7 +154,7 @@ export class Transaction {
         : this.#sendReading<T>(table, key, request));
       this.#written.add(request.path);
       if (earlier && now?.updates) earlier.updates = [...(earlier.updates ?? []), ...now.updates];
-      else if (now) sent?.set(request.path, now);
+      else if (now) sent?.set(request.path, { ...now, mayCascade: earlier?.mayCascade || now.data === null });
       return result;
     };
   }

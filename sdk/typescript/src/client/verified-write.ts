@@ -2,11 +2,13 @@
 
 import { canonical, type JsonObject } from "../format/json.js";
 import { ensure, expect, Unsupported } from "../verify/errors.js";
+import { CONTEXTS_TABLE } from "../verify/history.js";
 import { documentReceipt, type ProofVerifier, VerificationError } from "../verify/index.js";
-import { DocumentProof } from "../verify/proof-shape.js";
-import { Header, provedInformation } from "../verify/records.js";
+import { checkInclusion } from "../verify/merkle.js";
+import { DocumentProof, path } from "../verify/proof-shape.js";
+import { commitmentOf, Header, Leaf, leafHash, provedInformation, tableName } from "../verify/records.js";
 import { checkNotWithheld, withContents } from "../verify/responses.js";
-import { object } from "../verify/shape.js";
+import { count, hash, object, optional, struct } from "../verify/shape.js";
 import { declaredTypes, listOf, withTypes } from "./decoding.js";
 import { idempotencyKeyOf } from "./encoding.js";
 import { VerificationFailed, WriteUnverified } from "./errors.js";
@@ -17,12 +19,17 @@ import { clientError, type Prover } from "./prover.js";
 import type { Committed, Data, Written } from "./results.js";
 
 type Shown = Written & { data?: JsonObject; proof?: JsonObject; previous?: JsonObject };
-type Response = Shown & { revisions?: unknown; info?: unknown; extends?: unknown };
+type Response = Shown &
+  Partial<Record<"revisions" | "info" | "extends" | "context" | "other_context", unknown>>;
+
+const ShownContext = struct({ leaf: Leaf, index: count, leaf_path: path, salt: optional(hash) });
 
 export class VerifiedWrite {
   /** The block must have this key, so no response to an earlier write can pass. */
   readonly idempotencyKey: string;
   #verifier!: ProofVerifier;
+  #header!: Header;
+  #mayCascade = false;
 
   constructor(
     private readonly prover: Prover,
@@ -45,8 +52,11 @@ export class VerifiedWrite {
     try {
       const response = storedForm(decoded) as unknown as Response;
       const revisions: Committed["revisions"] = [];
-      for (const [each, shown] of paired(sent, listOf<Shown>(response.revisions ?? [response])))
+      const [all, listed] = [[...sent], listOf<Shown>(response.revisions ?? [response])];
+      this.#mayCascade = all.some((each) => each.mayCascade);
+      for (const [each, shown] of paired(all, listed, this.#mayCascade))
         revisions.push(await this.#revision(each, shown, response));
+      await this.#checkBlock(revisions.length, response);
       return { tx: response.tx, seq: response.seq, at: response.at, revisions };
     } catch (failure) {
       const cause = clientError(failure);
@@ -58,12 +68,45 @@ export class VerifiedWrite {
     }
   }
 
+  /** The block must have the sent context, and otherwise only the verified revisions. */
+  async #checkBlock(verified: number, response: Response) {
+    const { tx, revision_count: size, revision_root: root } = this.#header;
+    const shown = response.context === undefined ? undefined : ShownContext(response.context, "context");
+    const { context } = this.prover.channel;
+    if (shown) {
+      const { leaf, index, leaf_path } = shown;
+      expect("leaf of the context", `${CONTEXTS_TABLE}/${tx}`, `${tableName(leaf.table)}/${leaf.key}`);
+      await checkInclusion("the context", await leafHash(leaf as JsonObject), index, leaf_path, {
+        size,
+        root,
+      });
+    }
+    if (!this.#mayCascade) expect("number of revisions in the block", verified + (shown ? 1 : 0), size);
+    if (shown && !shown.salt && context) throw new Unsupported("the context of the block was erased");
+    const isSent =
+      shown?.salt && context
+        ? (await commitmentOf(shown.salt, JSON.parse(context))) === shown.leaf.commitment
+        : !shown && !context;
+    if (!isSent && response.other_context)
+      throw new Unsupported("the first request with this key had another context, or it was erased");
+    ensure(isSent, "mismatch", "the block has another context than was sent");
+  }
+
+  async #checkCondition(sent: Sent, { key, version }: Shown, response: Response) {
+    const { ifAbsent, ifVersion = sent.ifVersion } = this.options;
+    if (typeof ifVersion === "number") expect("version", ifVersion + 1, version);
+    if (version === 0 || !(ifAbsent || ifVersion === null || sent.key === undefined)) return;
+    const options = { ...this.options, version: version - 1 };
+    const { revision } = await readDocument(this.prover, sent.table, key, options);
+    const wasAbsent = revision?.op === "delete" || (revision?.erasedBy ?? response.seq) < response.seq;
+    ensure(wasAbsent, "mismatch", "the write has replaced a document that had to be absent");
+  }
+
   async #revision(sent: Sent, shown: Shown, response: Response) {
     const [{ table, updates = [] }, { key, version }] = [sent, shown];
-    if (this.options.ifVersion !== undefined) expect("version", this.options.ifVersion + 1, version);
     // The response's document only opens the commitment. It is compared with the sent one below.
     const data = sent.data === null ? undefined : (shown.data ?? (storedForm(sent.data) as JsonObject));
-    const canOpen = shown.data || !updates.length;
+    const canOpen = shown.data || !(updates.length || this.#mayCascade);
     const proof = shown.proof && canOpen ? withContents(shown.proof, [data]) : undefined;
     const found = await this.#proved(table, key, version, response, proof);
     const { revision, receipt } = found;
@@ -72,6 +115,13 @@ export class VerifiedWrite {
     const info = await provedInformation(header, object(response.info, "info"));
     expect("idempotency key of the block", this.idempotencyKey, info.idempotency_key ?? null);
     for (const name of ["seq", "tx", "at"] as const) expect(name, header[name], response[name]);
+    this.#header = header;
+    await this.#checkCondition(sent, shown, response);
+    const { sql } = (entry.revision?.data ?? {}) as { sql?: { foreign_keys?: unknown[] } };
+    const hasKeys =
+      sql?.foreign_keys?.length || canonical(entry.revision?.data ?? {}).includes('"references":');
+    const mayBeChanged = this.#mayCascade && hasKeys && sent.data !== null;
+    if (mayBeChanged && revision.op === "delete") throw cascaded();
     expect("operation", sent.data === null ? "delete" : "put", revision.op);
     const { warn } = this.prover.channel.binding;
     const result = { table, key, version, receipt: () => receiptText(receipt, warn) };
@@ -79,10 +129,13 @@ export class VerifiedWrite {
 
     const { declaration } = await tableAt(this.prover, table, key, header.seq, found, this.options);
     const previous = () => this.#proved(table, key, version - 1, response, shown.previous);
-    const base = sent.data ?? (await previous()).revision.data;
+    const before = sent.data ? undefined : (await previous()).revision;
+    ensure(!this.#mayCascade || before?.seq !== header.seq, "mismatch", "the previous version was not sent");
+    const base = sent.data ?? before?.data;
     ensure(base, "mismatch", "the update follows a delete");
     const expected = storedForm(updates.reduce(updated, base), declaration) as JsonObject;
     const isSame = canonical(expected) === canonical(revision.data);
+    if (!isSame && mayBeChanged) throw cascaded();
     if (!isSame && updates.length && mayDiffer(expected, entry.revision?.data ?? {}))
       throw new Unsupported("this client cannot follow an update that meets Ion types or dropped columns");
     ensure(isSame, "mismatch", "the journal has another document than the one that was sent");
@@ -109,17 +162,22 @@ export class VerifiedWrite {
   }
 }
 
+function cascaded(): Unsupported {
+  return new Unsupported("a foreign key may have changed or deleted a document that was sent");
+}
+
 function unlessUnsigned(error: unknown): undefined {
   if (!(error instanceof VerificationError && error.code === "unsigned")) throw error;
 }
 
 /** Find each sent revision in the response, which may also list those that foreign keys have caused. */
-function paired(sent: Iterable<Sent>, listed: Shown[]): [Sent, Shown][] {
+function paired(sent: Iterable<Sent>, listed: Shown[], mayCascade: boolean): [Sent, Shown][] {
   const versions = new Map<string, number>();
   return Array.from(sent, (each, index) => {
     const fits = (shown?: Shown) => shown?.table === each.table && shown.key === (each.key ?? shown.key);
     const shown = fits(listed[index]) ? listed[index] : listed.find(fits);
     const name = `${each.table}/${each.key}`;
+    if (!shown && mayCascade && each.data) throw cascaded();
     ensure(shown && shown.version > (versions.get(name) ?? -1), "mismatch", "a sent revision is missing");
     versions.set(name, shown.version);
     return [each, shown];

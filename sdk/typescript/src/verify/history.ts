@@ -10,7 +10,7 @@ import { commitmentOf, Header, leafHash, provedInformation, tableName } from "./
 import { checkMetadata, checkNotWithheld, metadata, shownRevisions, withContents } from "./responses.js";
 import { count, hash, list, object, openStruct, optional, struct, text } from "./shape.js";
 
-const CONTEXTS_TABLE = "_stele_contexts";
+export const CONTEXTS_TABLE = "_stele_contexts";
 
 /** Each is null unless it is proved. A server can withhold both. */
 export interface Author {
