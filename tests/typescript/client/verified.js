@@ -308,9 +308,15 @@ test("a block has the context that was sent", async () => {
 test("a read without a proof refutes nothing", async () => {
   const { status, type, text } = problem(404, "ledger-unknown");
   const unknown = () => new Response(text, { status, headers: { "Content-Type": type } });
-  const [ledger] = through((url, init) => (url.includes("version=") ? unknown() : unproved(url, init)));
-  await ledger.get("u", "x");
-  await assert.rejects(ledger.put("u", "x", {}, { verify }), UNVERIFIED);
+  const isDenied = ({ name, cause }) => name === "WriteUnverified" && cause.cause?.code === "ledger-unknown";
+  for (const [read, send] of [
+    ["version=", unproved],
+    ["/proofs/consistency", editing((body) => delete body.extends, fetch)],
+  ]) {
+    const [ledger] = through(async (url, init) => (url.includes(read) ? unknown() : send(url, init)));
+    await ledger.get("u", "x");
+    await assert.rejects(ledger.put("u", "x", {}, { verify }), isDenied);
+  }
 });
 
 test("a cascade is not called forged", async () => {

@@ -129,8 +129,8 @@ class WriteCheck:
             cancellation.add_note(fact)
             raise
         except Exception as cause:
-            is_denial = isinstance(cause, Rollback) and cause.seen is None  # Nothing signed backs it.
-            error = cause if isinstance(cause, VerificationFailed) and not is_denial else WriteUnverified("")
+            error = cause if isinstance(cause, VerificationFailed) else WriteUnverified("")
+            error = WriteUnverified("") if _is_denial(cause) else error
             error.args = (f"{fact}. It is not verified: {str(cause) or 'the time is over'}",)
             error.may_have_happened, error.idempotency_key, error.written = True, key, result
             raise error from (cause.__cause__ if error is cause else cause)
@@ -320,3 +320,10 @@ class WriteCheck:
         if isinstance(found, NotFound) and found.slug not in ("not-found", "gone"):
             raise found
         return isinstance(found, NotFound)
+
+
+def _is_denial(error: Exception) -> bool:
+    """Whether a read failed because a server denies the ledger or a block. That refutes no write."""
+    if isinstance(error, Rollback):
+        return error.seen is None
+    return isinstance(error.__cause__, NotFound) and error.__cause__.slug == "ledger-unknown"

@@ -134,12 +134,8 @@ async function later(
     await verifyGrowth(older, newer, listOf<string>(proof.path));
   } catch (error) {
     if (![VerificationError, NotFound, Invalid].some((kind) => error instanceof kind)) throw error;
-    throw contradiction(
-      "split-view",
-      `no proof that one checkpoint extends the other: ${error}`,
-      known,
-      seen,
-    );
+    const what = `no proof that one checkpoint extends the other: ${error}`;
+    throw Object.assign(contradiction("split-view", what, known, seen), { cause: error });
   }
   return newer;
 }

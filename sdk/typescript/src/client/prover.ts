@@ -219,9 +219,6 @@ function unprovedAbsence(
   const deniedSeq =
     error.code === "ledger-unknown" ? 0 : Math.max(options.asOfSeq ?? -1, options.minSeq ?? -1);
   if (deniedSeq > knownSeq) return error;
-  return contradiction(
-    "rollback",
-    `the server denies what it has shown or acknowledged: ${error.message}`,
-    known,
-  );
+  const what = `the server denies what it has shown or acknowledged: ${error.message}`;
+  return Object.assign(contradiction("rollback", what, known), { cause: error });
 }

@@ -11,7 +11,7 @@ import { checkNotWithheld, withContents } from "../verify/responses.js";
 import { count, hash, object, optional, struct } from "../verify/shape.js";
 import { declaredTypes, listOf, withTypes } from "./decoding.js";
 import { idempotencyKeyOf } from "./encoding.js";
-import { VerificationFailed, WriteUnverified } from "./errors.js";
+import { hasCode, VerificationFailed, WriteUnverified } from "./errors.js";
 import { mayDiffer, type Sent, storedForm, updated } from "./expected.js";
 import type { PutOptions } from "./options.js";
 import { readDocument, receiptText, tableAt } from "./proved.js";
@@ -60,7 +60,8 @@ export class VerifiedWrite {
       return { tx: response.tx, seq: response.seq, at: response.at, revisions };
     } catch (failure) {
       const cause = clientError(failure);
-      const isForged = cause instanceof VerificationFailed;
+      // A server that denies the ledger refutes no write.
+      const isForged = cause instanceof VerificationFailed && !hasCode(cause.cause, "ledger-unknown");
       const error = isForged ? cause : new WriteUnverified("write-unverified", `${cause}`, { cause });
       error.message += ". The server has reported the write as committed: do not repeat it as a new write";
       const written = { tx: decoded.tx, seq: decoded.seq, at: decoded.at };
