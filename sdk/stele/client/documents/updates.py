@@ -16,7 +16,7 @@ from stele.rules.declaration import quoted
 from stele.rules.value_types import with_types
 from stele.wire.transactions import Committed, RevisionMade, Updated
 
-Made = TypeVar("Made", RevisionMade, Updated)
+Made = TypeVar("Made", bound=RevisionMade | Updated)
 
 _needs_quotes = re.compile(r'(?!").*[.\[\]"]').match
 
