@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from stele.client import Unavailable
+from stele.client import BlockingLedger, Unavailable
 
 
 @pytest.mark.parametrize(
@@ -50,3 +50,17 @@ def test_an_outage_after_the_commit_invites_no_new_write(stele, ledger, monkeypa
         "document", "put", ledger, "t", "k", "{}", "--verify", "--idempotency-key", key, "-o", "json"
     )
     assert (again.code, again.json["version"]) == (0, 0)
+
+
+def test_an_interruption_after_the_commit_is_not_silent(stele, ledger, monkeypatch):
+    def interrupted(*given, **options):
+        put(*given, **options)
+        raise KeyboardInterrupt
+
+    put, said = BlockingLedger.put, []
+    monkeypatch.setattr(BlockingLedger, "put", interrupted)
+    monkeypatch.setattr("stele.cli.data.verified_writes.complain", said.append)
+    with pytest.raises(KeyboardInterrupt):
+        stele("document", "put", ledger, "t", "k", "{}", "--verify")
+    assert len(said) == 1
+    assert stele("document", "history", ledger, "t", "k").code == 0

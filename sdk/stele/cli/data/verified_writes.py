@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from cyclopts import Parameter
 
 from stele.cli.options.connection import Flag, Session
-from stele.cli.process.exits import InputError
+from stele.cli.process.exits import InputError, complain
 from stele.cli.proofs.verdicts import report_verified
 from stele.client import BlockingClient, Committed, Written
 from stele.common.outputs import check_output, output_file
@@ -37,7 +37,11 @@ class Proving:
         with session.open(first_use=self.is_wanted) as client:
             if self.is_wanted:
                 session.trusted_key(client, ledger)
-            yield client
+            try:
+                yield client
+            except KeyboardInterrupt:
+                complain("the write may be committed: read the document's history before you repeat it")
+                raise
 
     def report(self, session: Session, written: Written | Committed) -> None:
         """Save the receipt of a committed write, and say that the write was verified."""
