@@ -25,7 +25,7 @@ _BY_FIELD = r", because field .* of table '([\w-]+)' references the table"
 _NAMING_REFERRER = {
     re.compile(rf"(.*?: it cannot be deleted){_BY_FIELD}", re.S): f"; {DELETES}",
     re.compile(rf"(.*?: it cannot be deleted this way){_BY_FIELD}", re.S): (
-        "; use the statement DELETE, which runs the actions of the foreign keys"
+        "; use the statement DELETE, or transaction.delete in transact: they run the foreign keys' actions"
     ),
     re.compile(r"(table '[\w-]+' cannot [a-z ]+), because table '([\w-]+)' references it: .*", re.S): "",
 }

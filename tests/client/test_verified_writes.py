@@ -16,6 +16,7 @@ from node.trust.keys.key_rotation import add_log_key, remove_former, rotate_log,
 from stele.client import (
     BlockingClient,
     Client,
+    ConstraintViolation,
     Delete,
     Invalid,
     Put,
@@ -631,3 +632,41 @@ async def test_a_cascade_is_not_called_forged(action, opened, books):
         async with opened() as ledger:
             with pytest.raises(WriteUnverified, match="foreign key"):
                 await ledger.transact(deleting(n, puts=True), verify=True)
+
+
+@pytest.mark.parametrize("action", ["SET NULL", "CASCADE"])
+async def test_cascaded_revisions_have_receipts(action, opened, proxy, books, trust):
+    await run(books, "CREATE TABLE users (id int PRIMARY KEY)")
+    await run(
+        books, f"CREATE TABLE carts (id int PRIMARY KEY, buyer int REFERENCES users ON DELETE {action})"
+    )
+    await books.write([Put("users", n, {"id": int(n)}) for n in "012"])
+    await books.write([Put("carts", n, {"id": int(n), "buyer": int(n)}) for n in "012"])
+
+    async def delete(key):
+        async def work(transaction):
+            await transaction.delete("users", key)
+            return transaction
+
+        made = (await ledger.transact(work, verify=True)).committed
+        (cart,) = [each for each in made.revisions if each.table == "carts"]
+        return made, cart
+
+    def with_another_cart(members):
+        (cart,) = [each for each in members["revisions"] if each["table"] == "carts"]
+        cart |= {"data": {"id": 7}} if "data" in cart else {"key": "7"}
+        return members
+
+    async with opened() as ledger:
+        with pytest.raises(ConstraintViolation, match=r"transaction\.delete"):
+            await ledger.delete("users", "0", verify=True)
+        with pytest.raises(Invalid, match=r"transaction\.delete"):
+            await ledger.transact(lambda transaction: transaction.query("DELETE FROM users"), verify=True)
+        await assert_receipts((await delete("0"))[0], books, trust)
+        proxy.response = without_proofs
+        _, cart = await delete("1")
+        with pytest.raises(Invalid, match="foreign key"):
+            cart.receipt()
+        proxy.response = with_another_cart
+        with pytest.raises(VerificationFailed):
+            await delete("2")

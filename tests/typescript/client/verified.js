@@ -328,7 +328,10 @@ test("a cascade is not called forged", async () => {
   const keys = [];
   for (const id of [0, 1, 2, 3]) keys.push((await ledger.add("users", { id })).key);
   for (const id of [0, 1]) await ledger.add("carts", { id, buyer: id });
-  await transacted(ledger, work(undefined, keys[0]));
+  await ledger.add("orders", { id: 0, buyer: 0 });
+  const { revisions } = await transacted(ledger, work(undefined, keys[0]));
+  const contents = await Promise.all(revisions.map(async (each) => [each.table, (await shown(each)).data]));
+  assert.deepEqual(Object.fromEntries(contents), { users: null, carts: null, orders: { id: 0, buyer: null } });
   for (const [table, id] of [["carts", 1], ["carts", 2], ["orders", 3]])
     await assert.rejects(transacted(ledger, work(table, keys[id], id)), UNVERIFIED);
 });

@@ -391,7 +391,7 @@ class Transaction:
 
     def _refuse_if_verified(self) -> None:
         if self.check is not None:
-            detail = "the writes of a statement cannot be verified: use the calls that write one document"
+            detail = "a statement's writes cannot be verified: use transaction.delete, put or update"
             raise self.state.spoil(Invalid(detail))
 
     def _may_buffer(self, data: Json, body: bytes) -> bool:

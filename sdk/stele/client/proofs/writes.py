@@ -189,9 +189,9 @@ class WriteCheck:
             return None
 
         async def check(made: RevisionMade, sent: Sent | None, own: _Shown) -> Any:
-            return (
-                made if sent is None else await self._checked_revision(result, made, sent, own, shown.extends)
-            )
+            if sent is None:
+                return await self._checked_cascade(result, made, own, shown.extends)
+            return await self._checked_revision(result, made, sent, own, shown.extends)
 
         evidence = shown.revisions or [_Shown() for _ in causes]
         work = list(zip(result.revisions, causes, evidence, strict=True))
@@ -208,11 +208,8 @@ class WriteCheck:
         """Verify that a revision is in `block`, and is the result of `sent`."""
         asked = Question(made.table, made.key, made.version)
         found = await self._proved(asked, shown.proof, extends)
+        self._check_place(block, asked, found)
         fact, entry, signer = found.fact, found.entry, self._session.signer
-        at = block.at.isoformat(timespec="microseconds").replace("+00:00", "Z")
-        header = self._header = found.proof["document"]["revision"]["place"]["header"]
-        if (fact.seq, fact.tx, fact.at, header["info"]) != (block.seq, block.tx, at, self._info_hash):
-            raise VerificationFailed(f"version {fact.version} of {asked} was written by another request")
         if found.entry_seq > fact.seq:
             entry = (await self._reads.table_at(fact.seq, found.table_id, asked)).entry or entry
         hint = getattr(made, "data", None) if sent.changes else None
@@ -240,7 +237,31 @@ class WriteCheck:
                 types = declared_types(entry.declaration) or None
                 made = replace(made, data=msgspec.json.decode(payload), types=types)
                 made = typed_revision(made) if self._session.typed else made
-        guard = await self._session.guard()
+        return await self._with_receipt(made, found, payload)
+
+    async def _checked_cascade(
+        self, block: Written | Committed, made: RevisionMade, shown: _Shown, extends: Consistency | None
+    ) -> Made:
+        """Verify that a revision that was not sent is in `block`. None is read, as they can be very many."""
+        made = replace(made, data=None, types=None)
+        if shown.proof is None:
+            return made._with_receipt(_refuse_receipt)
+        asked = Question(made.table, made.key, made.version)
+        found = await self._proved(asked, shown.proof, extends)
+        self._check_place(block, asked, found)
+        payload = b"" if shown.data is None else canonicalize(shown.data)
+        if found.fact.op == "put" and not found.commits_to(payload):
+            raise VerificationFailed(f"version {made.version} of {asked} has another content")
+        return await self._with_receipt(made, found, payload)
+
+    def _check_place(self, block: Written | Committed, asked: Question, found: _Revision) -> None:
+        fact, at = found.fact, block.at.isoformat(timespec="microseconds").replace("+00:00", "Z")
+        header = self._header = found.proof["document"]["revision"]["place"]["header"]
+        if (fact.seq, fact.tx, fact.at, header["info"]) != (block.seq, block.tx, at, self._info_hash):
+            raise VerificationFailed(f"version {fact.version} of {asked} was written by another request")
+
+    async def _with_receipt(self, made: Made, found: _Revision, payload: bytes) -> Made:
+        guard, asked = await self._session.guard(), Question(made.table, made.key, made.version)
         head = guard.origin, guard.ledger_id
         return made._with_receipt(partial(revision_receipt, *head, asked, found.proof, found.salt, payload))
 
@@ -320,6 +341,10 @@ class WriteCheck:
         if isinstance(found, NotFound) and found.slug not in ("not-found", "gone"):
             raise found
         return isinstance(found, NotFound)
+
+
+def _refuse_receipt() -> bytes:
+    raise Invalid("this revision has no receipt: a foreign key wrote it, and the response had no proof of it")
 
 
 def _is_denial(error: Exception) -> bool:

@@ -54,9 +54,15 @@ export class VerifiedWrite {
       const revisions: Committed["revisions"] = [];
       const [all, listed] = [[...sent], listOf<Shown>(response.revisions ?? [response])];
       this.#mayCascade = all.some((each) => each.mayCascade);
-      for (const [each, shown] of paired(all, listed, this.#mayCascade))
-        revisions.push(await this.#revision(each, shown, response));
-      await this.#checkBlock(revisions.length, response);
+      const causes = new Map(paired(all, listed, this.#mayCascade).map(([each, shown]) => [shown, each]));
+      ensure(causes.size === all.length, "mismatch", "a sent revision is missing");
+      for (const shown of listed) {
+        const cause = causes.get(shown);
+        revisions.push(
+          await (cause ? this.#revision(cause, shown, response) : this.#cascade(shown, response)),
+        );
+      }
+      await this.#checkBlock(all.length, response);
       return { tx: response.tx, seq: response.seq, at: response.at, revisions };
     } catch (failure) {
       const cause = clientError(failure);
@@ -142,6 +148,20 @@ export class VerifiedWrite {
     ensure(isSame, "mismatch", "the journal has another document than the one that was sent");
     if (!updates.length) return result;
     return { ...result, data: withTypes(expected, declaredTypes(declaration)) as Data };
+  }
+
+  /** A revision that was not sent. Without a proof it has no receipt: they can be too many to read. */
+  async #cascade({ table, key, version, data, proof }: Shown, response: Response) {
+    ensure(this.#mayCascade, "mismatch", "the response has a revision that was not sent");
+    if (!proof) return { table, key, version };
+    const found = await this.#proved(table, key, version, response, withContents(proof, [data]));
+    expect("block of a revision", response.seq, found.revision.seq);
+    return {
+      table,
+      key,
+      version,
+      receipt: () => receiptText(found.receipt, this.prover.channel.binding.warn),
+    };
   }
 
   /** A version, by the response's proof. Without one that the known keys have signed, it is read. */
