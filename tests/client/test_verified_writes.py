@@ -614,7 +614,7 @@ async def test_a_cascade_is_not_called_forged(action, opened, books):
     await run(
         books, f"CREATE TABLE carts (id int PRIMARY KEY, buyer int REFERENCES users ON DELETE {action})"
     )
-    users = [(await books.add("users", {"id": n})).key for n in range(4)]
+    users = [(await books.add("users", {"id": n})).key for n in range(5)]
     for n in range(2):
         await books.add("carts", {"id": n, "buyer": n})
 
@@ -632,6 +632,10 @@ async def test_a_cascade_is_not_called_forged(action, opened, books):
         async with opened() as ledger:
             with pytest.raises(WriteUnverified, match="foreign key"):
                 await ledger.transact(deleting(n, puts=True), verify=True)
+    async with opened() as ledger:  # After a first put, a client may hold back those of the same table.
+        for n in (3, 4):
+            await ledger.transact(deleting(n, puts=True), idempotency_key=f"user {n}")
+        assert await ledger.query("SELECT id FROM carts WHERE buyer >= 3") == []
 
 
 @pytest.mark.parametrize("action", ["SET NULL", "CASCADE"])

@@ -503,7 +503,7 @@ class Transaction:
     async def _delete(self, table: str, key: str) -> None:
         suffix = document_path("", table, key)
         self.reads.documents.setdefault((table, key), True)
-        await self._flush((table, key), writes=True)
+        await self._flush(writes=True)  # The actions of foreign keys must see the earlier puts.
         async with self._sending:
             await self._step("DELETE", suffix, None, Answer.check_empty)
         self._note_sent("delete", table, key)
