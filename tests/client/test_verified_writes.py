@@ -634,7 +634,7 @@ async def test_a_cascade_is_not_called_forged(action, opened, books):
                 await ledger.transact(deleting(n, puts=True), verify=True)
     async with opened() as ledger:  # After a first put, a client may hold back those of the same table.
         for n in (3, 4):
-            await ledger.transact(deleting(n, puts=True), idempotency_key=f"user {n}")
+            await ledger.transact(deleting(n, puts=True), idempotency_key=f"user-{n}")
         assert await ledger.query("SELECT id FROM carts WHERE buyer >= 3") == []
 
 
