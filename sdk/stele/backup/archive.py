@@ -44,7 +44,7 @@ from stele.backup.segment import (
     digest,
 )
 from stele.common.drafts import is_draft
-from stele.common.object_store import is_archived, list_names
+from stele.common.object_store import is_archived, list_names, list_objects
 from stele.encryption import DecryptionFailed, Identities, IdentityNeeded, Recipients
 from stele.encryption.streams import decrypted, encrypting
 
@@ -265,6 +265,17 @@ class Archive:
         for folder in self._folders(chain):
             if int(folder) >= from_index // _FOLDER_ENTRIES:
                 yield from (each for each in self._names_in(chain, folder) if each.last >= from_index)
+
+    def sizes(self, chain: str, from_index: int) -> Iterator[tuple[SegmentName, int]]:
+        """Like `names`, with the stored size of each segment in bytes."""
+        for folder in self._folders(chain):
+            if int(folder) >= from_index // _FOLDER_ENTRIES:
+                with _failing(self._repository, path := f"{_LOG}/{chain}/{folder}"):
+                    sizes = {
+                        each["path"]: each["size"] for each in list_objects(self._repository.store, path)
+                    }
+                names = (each for each in self._names_in(chain, folder) if each.last >= from_index)
+                yield from ((each, sizes.get(each.path, 0)) for each in names)
 
     def end(self, chain: str) -> SegmentName | None:
         """The newest segment of a chain."""
