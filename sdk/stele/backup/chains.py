@@ -73,6 +73,11 @@ class Source(NamedTuple):
             raise TypeError(f"{self.backup.id} is not a base")
         return Base(self.backup, self.backup.link)
 
+    @property
+    def is_rehearsed(self) -> bool:
+        """Whether a rehearsal has stored the base, and not the archiver."""
+        return self.archive is not None and self.repository is not self.archive.bases
+
 
 def read_chains(archive: Archive) -> list[Chain]:
     """All chains, with the one that ends latest last. Raises RepositoryFailed."""

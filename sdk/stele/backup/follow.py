@@ -10,12 +10,14 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from contextlib import closing
 from dataclasses import dataclass
+from itertools import takewhile
 
 import msgspec
 
 from stele.backup.archive import Archive, SegmentName
-from stele.backup.chains import Base, Chain, reach_of, read_chains
+from stele.backup.chains import Base, Chain, needed_by, reach_of, read_chains
 from stele.backup.recipients import (
     RecipientsOutdated,
     is_new,
@@ -71,7 +73,9 @@ class _Chain:
     stored_s: float = 0.0
     checked_s: float = 0.0
     size_bytes: int = 0
-    """The size of the entries since the last base."""
+    """The size of the entries since the base with the link `sized_from`."""
+
+    sized_from: ChainLink | None = None
 
     wanted: Future[Head] | None = None
     """A base waits here for a stored segment that has the roots of all journals."""
@@ -237,15 +241,18 @@ class Archiver:
         pause_s = _BASE_RETRY_S_MIN
         while (position := chain.position).chain and not stopped.is_set():
             try:
-                known, chain.base = chain.base, self._newest_base(position)
+                chain.base = base = self._newest_base(position)
                 chain.is_looked_up = True
                 if chain.base and chain.base.backup.recipients != self._recipients.names:
                     mark_if_mixed(self._archive, Chain(position.chain, [chain.base], None))
                     self._report(
                         "warning: an archiver of an earlier release has other recipients: upgrade it"
                     )
-                if known and chain.base and chain.base.link != known.link:  # Another archiver has taken it.
+                if base and base.link != chain.sized_from:  # Another archiver, or an earlier run, took it.
                     chain.size_bytes = 0
+                    stored_size_bytes = self._size_since(base, chain.position.after or 0)
+                    chain.size_bytes += stored_size_bytes
+                    chain.sized_from = base.link
                 if self._is_whole_due or _is_base_due(chain):
                     self._take_base(chain, stopped)
                 self._warn_of_other_chains(chain)
@@ -255,6 +262,22 @@ class Archiver:
                 pause_s = min(2 * pause_s, _BASE_RETRY_S_MAX)
             else:
                 return
+
+    def _size_since(self, base: Base, last: int) -> int:
+        """The size of the stored entries after a base, up to `last`. Stops counting when a base is due."""
+        index, size_bytes = base.backup.applied_index, 0
+        names = takewhile(lambda each: each.last <= last, needed_by(self._archive, base))
+        with closing(self._archive.fetched(each for each in names if each.last > each.after)) as fetched:
+            for name, future in fetched:
+                if name.last > index:  # Otherwise a second archiver has stored the same entries.
+                    try:
+                        index, size_bytes = name.last, size_bytes + future.result().head.body_size_bytes
+                    except BackupInvalid as error:
+                        self._report(f"warning: taking another base, because {error}")
+                        return BASE_AFTER_SIZE_BYTES
+                if size_bytes >= BASE_AFTER_SIZE_BYTES:
+                    break
+        return size_bytes
 
     def _warn_of_other_chains(self, chain: _Chain) -> None:
         """Warn of chains that have grown since this chain's first base, and since the last warning."""
@@ -287,7 +310,7 @@ class Archiver:
         link = ChainLink(head.chain, head.at_us, continues)
         backup = self._archive.bases.complete(msgspec.structs.replace(backup, link=link))
         self._archive.bases.set_lineage(backup, Lineage(destination=self._destination))
-        chain.base = Base(backup, link)
+        chain.base, chain.sized_from = Base(backup, link), link
         chain.size_bytes -= size_bytes
         self._is_whole_due = False
         self._report(f"stored the base {backup.id}, which restores from {format_time(head.at_us)} on")
