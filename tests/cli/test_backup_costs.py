@@ -23,7 +23,7 @@ PLACE = "s3://bucket"
 @pytest.fixture
 def repository(monkeypatch):
     store = MemoryStore()
-    monkeypatch.setattr("stele.backup.destination.open_store", lambda url: store)
+    monkeypatch.setattr("stele.backup.destination.open_store", lambda url, **_options: store)
     return Repository(PLACE)
 
 

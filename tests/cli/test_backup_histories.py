@@ -33,7 +33,7 @@ class Bucket:
     def __init__(self, monkeypatch, stele):
         self.store, self.stele, self.count = MemoryStore(), stele, 0
         self.errors = {}
-        monkeypatch.setattr("stele.backup.destination.open_store", lambda url: self.store)
+        monkeypatch.setattr("stele.backup.destination.open_store", lambda url, **_options: self.store)
         self.repository = Repository(PLACE)
         get, delete = obstore.get, obstore.delete
 

@@ -111,7 +111,7 @@ def test_pruning_an_object_store_deletes_only_own_files(monkeypatch: pytest.Monk
     store = MemoryStore()
     for path in (*FOREIGN, f"files/{DATABASE}/000001.sst-1"):
         store.put(path, b"old")
-    monkeypatch.setattr("stele.backup.destination.open_store", lambda url: store)
+    monkeypatch.setattr("stele.backup.destination.open_store", lambda url, **_options: store)
     monkeypatch.setattr("stele.backup.repository.ORPHANED_AFTER", timedelta(days=-1))
     assert Repository("s3://bucket").remove_orphans() == 0
     assert {each["path"] for each in store.list().collect()} == set(FOREIGN)

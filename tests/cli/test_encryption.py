@@ -114,7 +114,7 @@ def test_a_backup_shows_nothing_and_each_recipient_restores_it(stele, ledger, pl
 def test_changes_of_recipients_keep_earlier_backups(stele, place, keys, tmp_path, monkeypatch, is_remote):
     if is_remote:
         store, place = MemoryStore(), "s3://bucket"
-        monkeypatch.setattr("stele.backup.destination.open_store", lambda url: store)
+        monkeypatch.setattr("stele.backup.destination.open_store", lambda url, **_options: store)
     made = [
         back_up(stele, place),
         back_up(stele, place, keys[0], keys[1]),

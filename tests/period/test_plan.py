@@ -111,7 +111,7 @@ def test_an_upload_is_read_back(log, monkeypatch):
         with pytest.raises(UsageError):
             log.rotate(archive=Archive(place))
     bucket, archive = MemoryStore(), Archive("s3://bucket/audit")
-    monkeypatch.setattr("stele.common.place.open_store", lambda _: bucket)
+    monkeypatch.setattr("stele.common.place.open_store", lambda _, **_options: bucket)
     monkeypatch.setattr("stele.common.place.MemoryStore", ())
     first, _ = (log.rotate(1, keep_days=1, archive=archive) for _ in range(2))
     with monkeypatch.context() as patch:

@@ -217,9 +217,13 @@ class Catalog(Destination):
 
     def set_lineage(self, backup: Backup, lineage: Lineage) -> None:
         path = f"{LINEAGE_FOLDER}/{backup.id}.json"
-        try:
+
+        def write() -> None:
             with self.writer(path) as file:
                 file.write(msgspec.json.encode(lineage))
+
+        try:
+            self._repeating(write)
         except (BaseError, OSError) as error:
             raise self.failure(error, path) from error
         if self._is_local:

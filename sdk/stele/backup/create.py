@@ -16,6 +16,7 @@ from obstore.exceptions import BaseError
 from stele.backup.repository import (
     ENCRYPTED_FORMAT,
     FORMAT,
+    ORPHANED_AFTER,
     Backup,
     BackupFile,
     BackupInvalid,
@@ -30,14 +31,18 @@ from stele.backup.repository import (
 from stele.client import Client, ServerFailed, SteleError
 from stele.client.admin.database_copy import DatabaseCopy
 from stele.client.transport.retry import CONNECTION_ERRORS, RetryLater, final_error, wait_s
+from stele.common.object_store import is_passing, pauses_s
 from stele.encryption import Recipients
 from stele.encryption.cipher import Cipher
-from stele.wire.cluster import DatabaseFile
+from stele.wire.cluster import DatabaseFile, DatabaseHead
 
 _logger = logging.getLogger("stele.backup")
 
 _FAILURES_MAX = 5
 """Consecutive disconnects without a newly copied file before a backup fails."""
+
+_UNFINISHED_DAYS_MAX = ORPHANED_AFTER.total_seconds() / 86_400 / 2
+"""Older files of a failed attempt are not reused, because a prune may soon delete them as orphans."""
 
 Key = tuple[str, int, int]
 Progress = Callable[[int, int], None]
@@ -64,7 +69,7 @@ class _EncryptedFile:
 
 
 class Copying:
-    """One backup of one node. After a disconnect, it continues with the missing files."""
+    """One backup of one node. After a disconnect or a passing error, it continues with the missing files."""
 
     def __init__(
         self,
@@ -97,16 +102,23 @@ class Copying:
         """The plaintext hashes of earlier backups' files, by the path that an unencrypted file has."""
         self._looked_up: set[str] = set()
         self._copied_files = 0
+        self._head: DatabaseHead | None = None
         self.copied_size_bytes = 0
 
-    async def run(self, earlier: Backup | None) -> Backup:
+    @property
+    def finished(self) -> Backup | None:
+        """The files that are stored so far, for another attempt. It is not a whole backup."""
+        return self._head and self._manifest(self._head, list(self._known.values()))
+
+    async def run(self, earlier: Backup | None, unfinished: Backup | None = None) -> Backup:
         """Run the backup.
 
-        `earlier` is the node's newest one, whose files are reused if it has the same recipients. Raises
-        SteleError, RepositoryFailed, BackupInvalid and EncryptionError.
+        `earlier` is the node's newest one, whose files are reused if it has the same recipients. So are those
+        of `unfinished`, the `finished` of the last attempt. Raises SteleError, RepositoryFailed,
+        BackupInvalid and EncryptionError.
         """
         try:
-            return await self._run(earlier)
+            return await self._run(earlier, unfinished)
         except BaseException:
             if not self._only_adds:
                 self._discard()
@@ -119,22 +131,30 @@ class Copying:
         except RepositoryFailed as error:
             _logger.warning("stele backup prune will delete the files of the failed backup: %s", error)
 
-    async def _run(self, earlier: Backup | None) -> Backup:
+    async def _run(self, earlier: Backup | None, unfinished: Backup | None) -> Backup:
         self._hashes = {
             file_path(each.database, file.name, file.modified_us): file.sha256
             for each, file in files_of(filter(None, [*self._recent, earlier]))
         }
-        if earlier is not None and earlier.recipients == self._recipients.names:
-            self._database = earlier.database
-            kept = self._repository.kept_files(earlier, self._reuse_days)
-            self._known = {(each.name, each.size_bytes, each.modified_us): each for each in kept}
-        failures = 0
+        days = _UNFINISHED_DAYS_MAX
+        self._reuse(unfinished, days if self._reuse_days is None else min(days, self._reuse_days))
+        self._reuse(earlier, self._reuse_days)
+        failures, files_max, pauses = 0, 0, pauses_s()
         while True:
             before = self._copied_files
             try:
                 files = [DatabaseFile(*key) for key in self._known]
                 async with self._client.copy_database(self._database, files) as copy:
                     return await self._take(copy)
+            except RepositoryFailed as error:
+                # Each copy has some new small files, so only a higher number of files shows progress.
+                if len(self._known) > files_max:
+                    files_max, pauses = len(self._known), pauses_s()
+                if not is_passing(error.__cause__) or (pause_s := next(pauses, None)) is None:
+                    raise
+                _logger.warning("continuing after %s", error)
+                failures = 0
+                await asyncio.sleep(pause_s)
             except (RetryLater, SteleError, *CONNECTION_ERRORS) as error:
                 failures = 0 if self._copied_files > before else failures + 1
                 if isinstance(error, SteleError) or failures == _FAILURES_MAX:
@@ -142,14 +162,25 @@ class Copying:
                 # The node makes one backup at a time, and may take a moment to notice the disconnect.
                 await asyncio.sleep(wait_s(error, max(failures, 1)))
 
+    def _reuse(self, backup: Backup | None, age_days_max: float | None) -> None:
+        if backup and backup.recipients == self._recipients.names and self._database in ("", backup.database):
+            self._database = backup.database
+            kept = self._repository.kept_files(backup, age_days_max)
+            self._known |= {(each.name, each.size_bytes, each.modified_us): each for each in kept}
+
     async def _take(self, copy: DatabaseCopy) -> Backup:
         head = copy.head
         for each in head.files:
             path = file_path(head.database, each.name, each.modified_us)
             if not is_database_file(path):  # It could leave the place, and would never be pruned.
                 raise ServerFailed(f"{head.node} sent an invalid file name: {path!r}")
-        if head.database != self._database:
-            self._database, self._known = head.database, {}
+        # Forget the files that the node no longer has: they may hold erased contents.
+        unsent = [(each.name, each.size_bytes, each.modified_us) for each in head.files if not each.sent]
+        self._head, self._database, self._known = (
+            head,
+            head.database,
+            {key: self._known[key] for key in unsent},
+        )
         if not (self._recipients or self._only_adds):  # A file with a tag has a new path, and replaces none.
             sent = {file_path(head.database, each.name, each.modified_us) for each in head.files if each.sent}
             unknown = sent - self._hashes.keys() - self._looked_up
@@ -163,6 +194,9 @@ class Copying:
                 self._known[key] = await self._keep(copy, each, total)
                 self._copied_files += 1
             files.append(self._known[key])
+        return self._manifest(head, files)
+
+    def _manifest(self, head: DatabaseHead, files: list[BackupFile]) -> Backup:
         return Backup(
             format=ENCRYPTED_FORMAT if self._recipients else FORMAT,
             id=id_at(datetime.now(UTC)),

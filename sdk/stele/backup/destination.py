@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Set
+from collections.abc import Callable, Iterator, Set
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
 from functools import cached_property
@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO
 
 import obstore
-from obstore.exceptions import AlreadyExistsError, BaseError, PermissionDeniedError
+from obstore.exceptions import AlreadyExistsError, BaseError, GenericError, PermissionDeniedError
 from obstore.store import LocalStore, MemoryStore, ObjectStore
 
 from stele.backup.directory import StoredFile, delete_file, find_files, list_files, replace_file
@@ -19,11 +19,13 @@ from stele.backup.manifests import BACKUPS_FOLDER, FILES_FOLDER
 from stele.common.local_paths import path_unless_url
 from stele.common.object_store import (
     PATIENT_RETRIES,
+    check_reachable,
     explain,
     is_unsupported,
     list_objects,
     open_store,
     open_writer,
+    patiently,
 )
 
 if TYPE_CHECKING:
@@ -63,9 +65,6 @@ class Destination:
             self.store: ObjectStore
             if not self._is_local:
                 self.store = open_store(place)
-                if is_patient:
-                    self._check_reachable()
-                    self.store = open_store(place, limit_s=_PATIENT_LIMIT_S, retry_config=PATIENT_RETRIES)
             elif create or Path(place).exists():
                 # Backups hold all contents, so other users must not read them.
                 Path(place).mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -74,18 +73,23 @@ class Destination:
                 self.store = MemoryStore()
             else:
                 raise RepositoryFailed(f"there is no directory {place}")
+            self._probing_store = self._upload_store = self.store
+            """Requests that a server may not implement need few retries, because obstore retries 501."""
+            if is_patient and not self._is_local:
+                check_reachable(self.store, BACKUPS_FOLDER)
+                self._upload_store = open_store(place, retry_config=PATIENT_RETRIES)
+                self.store = open_store(place, limit_s=_PATIENT_LIMIT_S, retry_config=PATIENT_RETRIES)
         except (BaseError, OSError, ValueError) as error:
             raise self.failure(error) from error
         # A file:// URL is a directory, too.
         self.root = Path(self.store.prefix or "/") if isinstance(self.store, LocalStore) else None
 
-    def _check_reachable(self) -> None:
-        """Fail at once on a wrong address, which the store would retry like an outage."""
-        try:
-            obstore.head(self.store, BACKUPS_FOLDER)
-        except (BaseError, OSError) as error:
-            if explain(error).is_unreachable:
-                raise
+    def _repeating(self, write: Callable[[], object]) -> None:
+        """Run a write, and repeat it after passing errors if this destination is patient."""
+        if self.is_patient:
+            patiently(write)
+        else:
+            write()
 
     @cached_property
     def quick_store(self) -> ObjectStore:
@@ -132,7 +136,7 @@ class Destination:
                 delete_file(self.root, path)
         elif paths:
             try:
-                obstore.delete(self.store, paths)
+                self._repeating(lambda: obstore.delete(self.store, paths))
             except FileNotFoundError:  # Some stores stop at the first missing object.
                 for path in paths:
                     with suppress(FileNotFoundError):
@@ -147,7 +151,7 @@ class Destination:
 
     def writer(self, path: str) -> AbstractContextManager[BinaryIO | WritableFile]:
         """A file that replaces `path` when it is closed. Raises BaseError and OSError."""
-        return replace_file(self.root, path) if self.root else open_writer(self.store, path)
+        return replace_file(self.root, path) if self.root else open_writer(self._upload_store, path)
 
     def failure(self, error: Exception, path: str = "") -> RepositoryFailed:
         """Convert an error of the store to RepositoryFailed or RepositoryUnreachable."""
@@ -160,16 +164,24 @@ class Destination:
 
         `is_unique`: no other content can have this path, which saves checks without conditional writes.
         """
+        self._repeating(lambda: self._create(path, content, is_unique=is_unique))
+
+    def _create(self, path: str, content: bytes, *, is_unique: bool) -> None:
         try:
             self._put_if_absent(path, content, is_unique=is_unique)
-        except AlreadyExistsError:
+        except AlreadyExistsError as error:
             # If the answer to the first request was lost, the repeated one finds this object. S3 gives the
             # same error for a conflict that has stored nothing.
-            if bytes(obstore.get(self.store, path).bytes()) != content:
+            try:
+                stored = bytes(obstore.get(self.store, path).bytes())
+            except FileNotFoundError:
+                raise GenericError(str(error)) from error
+            if stored != content:
                 raise
 
     def _put_if_absent(self, path: str, content: bytes, *, is_unique: bool) -> None:
-        store = self.quick_store if len(content) <= _SMALL_SIZE_BYTES_MAX else self.store
+        is_quick = len(content) <= _SMALL_SIZE_BYTES_MAX and not self.is_patient
+        store = self.quick_store if is_quick else self._probing_store
         if self._has_conditional_writes:
             try:
                 obstore.put(store, path, content, mode="create")

@@ -243,7 +243,7 @@ class Repository(Catalog):
     def has_kept(self, backups: Iterable[Backup]) -> bool:
         """Whether versioning that began after the backups keeps one that was deleted."""
         try:
-            return any(is_kept_deleted(self.store, each.manifest_path) for each in backups)
+            return any(is_kept_deleted(self._probing_store, each.manifest_path) for each in backups)
         except (BaseError, OSError) as error:  # Reading a version needs a permission of its own.
             _logger.warning("cannot tell whether the bucket keeps deleted files: %s", self.failure(error))
             return False

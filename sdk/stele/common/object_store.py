@@ -5,7 +5,8 @@ from __future__ import annotations
 import os
 import re
 import threading
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from itertools import chain, product
@@ -34,6 +35,15 @@ PATIENT_RETRIES: RetryConfig = {"max_retries": 1_000, "retry_timeout": timedelta
 
 Retries do not renew credentials, which may have only five minutes left.
 """
+
+_PAUSE_S_MIN = 0.25
+_PAUSE_S_MAX = 15.0
+
+_PASSING = re.compile(
+    r"status code: (408|429|500|502|503|504)\b|\bkind: (Connect|Request|Timeout|Interrupted)\b"
+    r"|(<Code>|\(code: )(RequestTimeout|ConditionalRequestConflict|OperationAborted|SlowDown|InternalError)\b"
+)
+"""Matches the errors that pass: by the status, the kind of a broken connection, or S3's code."""
 
 _PIECE_SIZE_BYTES = 1 << 20
 _PART_SIZE_BYTES = 5 << 20
@@ -105,6 +115,45 @@ def open_store(url: str, *, limit_s: int | None = None, **options: Any) -> Objec
     return store
 
 
+def check_reachable(store: ObjectStore, path: str) -> None:
+    """Fail at once on a wrong address, which PATIENT_RETRIES would take for an outage."""
+    try:
+        store.head(path)
+    except (BaseError, OSError) as error:
+        if explain(error).is_unreachable:
+            raise
+
+
+def is_passing(error: BaseException | None) -> bool:
+    """Whether the same request may succeed later, although nobody corrects anything."""
+    return _PASSING.search(str(error)) is not None
+
+
+def pauses_s() -> Iterator[float]:
+    """The pauses after passing errors. From the first on, they last as long as PATIENT_RETRIES."""
+    pause_s, end_s = _PAUSE_S_MIN, time.monotonic() + PATIENT_RETRIES["retry_timeout"].total_seconds()
+    while time.monotonic() < end_s:
+        yield pause_s
+        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
+
+
+def patiently(write: Callable[[], object]) -> None:
+    """Repeat a write after passing errors. Raises BaseError and OSError.
+
+    PATIENT_RETRIES suffice only for reads: obstore repeats neither a stalled upload (400 RequestTimeout), nor
+    a conflict (409), nor a conditional write without a response.
+    """
+    pauses = pauses_s()
+    while True:
+        try:
+            write()
+            return
+        except (BaseError, OSError) as error:
+            if not is_passing(error) or (pause_s := next(pauses, None)) is None:
+                raise
+        time.sleep(pause_s)
+
+
 def list_objects(store: ObjectStore, folder: str, after: str = "") -> Iterator[ObjectMeta]:
     """The objects below a folder whose paths sort after `after`. Raises BaseError and OSError.
 
@@ -167,7 +216,7 @@ def open_writer(store: ObjectStore, path: str) -> Iterator[WritableFile]:
 def upload(store: ObjectStore, path: str, file: Path) -> None:
     """Store a file whole, or not at all. Raises BaseError and OSError."""
     part_size_bytes = max(_PART_SIZE_BYTES, file.stat().st_size // _OBJECT_PARTS_MAX + 1)
-    obstore.put(store, path, file, chunk_size=part_size_bytes, max_concurrency=_PARTS_MAX)
+    patiently(lambda: obstore.put(store, path, file, chunk_size=part_size_bytes, max_concurrency=_PARTS_MAX))
 
 
 def is_versioned(store: ObjectStore, path: str) -> bool:

@@ -4,14 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from pathlib import Path
 
 from obstore.exceptions import BaseError
-from obstore.store import LocalStore, MemoryStore
+from obstore.store import LocalStore, MemoryStore, ObjectStore
 
 from stele.common.errors import InputError, UsageError
 from stele.common.local_paths import path_unless_url
-from stele.common.object_store import explain, open_store
+from stele.common.object_store import PATIENT_RETRIES, check_reachable, explain, open_store
 
 
 class Place:
@@ -30,6 +31,12 @@ class Place:
             if isinstance(self._store, MemoryStore):
                 raise UsageError(f"{place} does not keep files: give a folder or a bucket")
             self.path = Path(self._store.prefix or "/") if isinstance(self._store, LocalStore) else None
+
+    @cached_property
+    def _patient_store(self) -> ObjectStore:
+        """The store for long work. Raises BaseError and OSError."""
+        check_reachable(self._store, "probe")
+        return open_store(self._place, retry_config=PATIENT_RETRIES)
 
     @contextmanager
     def explaining(self, verb: str) -> Iterator[None]:

@@ -31,7 +31,7 @@ class ExportFolder(Place):
     def names(self) -> list[str]:
         with self.explaining("list"):
             if self.path is None:
-                return [each["path"] for each in self._store.list_with_delimiter()["objects"]]
+                return [each["path"] for each in self._patient_store.list_with_delimiter()["objects"]]
             return sorted(os.listdir(self.path)) if self.path.exists() else []
 
     def publish(self, draft: Path, name: str) -> None:
@@ -41,7 +41,7 @@ class ExportFolder(Place):
                 put_in_place(draft, self.path / name)
                 sync_directory(self.path.resolve().parent)
                 return
-            upload(self._store, name, draft)
+            upload(self._patient_store, name, draft)
             with self.fetched(name) as copy:
                 if not filecmp.cmp(draft, copy, shallow=False):
                     raise InputError(f"{name} in {self._place} differs from the upload: check the store")
@@ -54,18 +54,19 @@ class ExportFolder(Place):
             return
         with self.explaining("read"), draft_folder(Path(gettempdir())) as folder:
             with Path(folder, name).open("wb") as copy:
-                copy.writelines(read_pieces(self._store, name, self._store.head(name)["size"]))
+                size_bytes = self._patient_store.head(name)["size"]
+                copy.writelines(read_pieces(self._patient_store, name, size_bytes))
             yield Path(folder, name)
 
     def keeps_versions(self, name: str) -> bool:
         """Whether an export may stay readable after its removal."""
         with self.explaining("read"):
-            return self.path is None and is_versioned(self._store, name)
+            return self.path is None and is_versioned(self._patient_store, name)
 
     def remove(self, name: str) -> None:
         with self.explaining("tidy"):
             if self.path is None:
-                self._store.delete(name)
+                self._patient_store.delete(name)
             else:
                 (self.path / name).unlink(missing_ok=True)
 

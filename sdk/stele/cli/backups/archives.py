@@ -105,10 +105,14 @@ def follow(
     """
     recipients = recipients_of(recipient, plain=plain)
     describe_cluster(session)  # Without access to the cluster, nothing is created.
-    with private_files(), opened(place, create=True) as repository, session.open() as client:
+    with (
+        private_files(),
+        opened(place, create=True, is_patient=False) as repository,
+        session.open() as client,
+    ):
         archive = Archive(repository, create=True)
         # The thread of bases has a repository of its own.
-        bases = Archive(repository, create=True).bases
+        bases = Archive(Repository(place, is_patient=True), create=True).bases
         copier = NodeCopier(session, bases, recipients, reuse_days, only_adds=True)
 
         def check() -> None:

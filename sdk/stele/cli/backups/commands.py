@@ -245,7 +245,7 @@ def list_backups(place: str, /, *, archive: Flag = False, output: Output = OUTPU
     archive
         List only the bases of the archive, with their times. JSON and CSV show them only with this option.
     """
-    with opened(place) as repository:
+    with opened(place, is_patient=False) as repository:
         found = archive_in(repository)
         if archive and found is None:
             raise RepositoryFailed(f"{place} holds no archive: stele backup follow writes one")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -77,6 +77,8 @@ class NodeCopier:
     recipients: Recipients
     reuse_days: float | None
     only_adds: bool = False
+    _finished: dict[str, Backup | None] = field(default_factory=dict, init=False)
+    """By node, the files of the last attempt, which may have ended without a manifest."""
 
     def copy(
         self, cluster: Cluster, earlier: EarlierBackups, node: str | None, *, whole: bool
@@ -118,7 +120,11 @@ class NodeCopier:
                     recent=[each for each in [*earlier.backups, newest] if each and each.node == member.id],
                     only_adds=self.only_adds,
                 )
-                return await copying.run(None if whole else newest), copying.copied_size_bytes
+                unfinished = self._finished.get(member.id)
+                try:
+                    return await copying.run(None if whole else newest, unfinished), copying.copied_size_bytes
+                finally:
+                    self._finished[member.id] = copying.finished or unfinished
 
 
 def recipients_of(given: tuple[str, ...], *, plain: bool) -> Recipients:

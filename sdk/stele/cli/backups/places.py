@@ -26,10 +26,10 @@ from stele.format.wording import plural
 
 
 @contextmanager
-def opened(place: str, *, create: bool = False) -> Iterator[Repository]:
+def opened(place: str, *, create: bool = False, is_patient: bool = True) -> Iterator[Repository]:
     """Open the backup repository at `place`. On exit, print which backups are unreadable."""
     try:
-        repository = Repository(place, create=create)
+        repository = Repository(place, create=create, is_patient=is_patient)
         try:
             yield repository
         finally:
