@@ -146,6 +146,7 @@ class MembershipChanges:
         state = self._state
         if not state.membership_committed or not state.committed_in_term or self._gives_way:
             return
+        self._note_urgent()
         for member in state.membership.members:
             if member.id == state.node_id:
                 if member.returning and self._return_own_vote():
@@ -165,6 +166,16 @@ class MembershipChanges:
         if state.locations:
             self._record_locations()
 
+    def _note_urgent(self) -> None:
+        """Keeps a recovery's joiners urgent until they first vote, also if the only voter has restarted."""
+        present, urgent = self._state.membership, self._replication.urgent
+        if not present.recovered_at:
+            return
+        returning = {each.id for each in present.members if each.returning}
+        urgent &= returning
+        if len(present.voters) == 1:
+            urgent |= returning
+
     def _admit_joiner(self) -> bool:
         """Adds a server that a disaster recovery expects; returns whether the change began.
 
@@ -181,6 +192,7 @@ class MembershipChanges:
                     changed = present.with_learner(member, returning=True)
                 except MembershipRefused:  # It was removed, or another member has its address.
                     continue
+                self._replication.urgent.add(member.id)
                 self._change(changed, None)
                 return True
         return False

@@ -53,6 +53,8 @@ class Replication:
         self.progress: dict[str, Progress] = {}
         self._lagging: set[str] = set()
         """The followers whose stores have a backlog."""
+        self.urgent: set[str] = set()
+        """The followers that a recovered cluster needs as voters. No rate limit applies to them."""
         self._archived_index: int | None = None
         self._archived_at = -math.inf
 
@@ -62,6 +64,7 @@ class Replication:
         """Forgets all followers and releases the snapshot, at the end of a leadership."""
         self.progress.clear()
         self._lagging.clear()
+        self.urgent.clear()
         if self._streams is not None:
             self._streams.release()
 
@@ -204,7 +207,7 @@ class Replication:
         # Evaluated again after each batch: the window closes, the budget is spent, or the log ends.
         spent = False
         while progress.may_send_entries(self._log.last_index):
-            paced = self._is_paced(progress)
+            paced = peer_id not in self.urgent and self._is_paced(progress)
             if paced and not self._budget.open():
                 break  # Catch-up traffic must not delay commits.
             records = self._log.records(
@@ -364,7 +367,10 @@ class Replication:
                 snapshot.index if snapshot is not None and usable else self._log.first_index
             )
             self._append(peer_id, [])
-        if progress.stream is not None and streams.send(peer_id, progress.stream, heartbeat=heartbeat):
+        if progress.stream is None:
+            return
+        progress.stream.is_paced = peer_id not in self.urgent
+        if streams.send(peer_id, progress.stream, heartbeat=heartbeat):
             self._serve_last(peer_id)
 
     def on_snapshot_response(self, sender_id: str, message: SnapshotResponse) -> None:

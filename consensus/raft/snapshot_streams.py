@@ -35,6 +35,7 @@ class SnapshotStream:
     furthest: int = 0
     probing: bool = True
     probe_out: bool = False
+    is_paced: bool = True
 
     def restart(self) -> None:
         """Goes back to asking the follower how many bytes it has, since chunks in flight may be lost."""
@@ -123,7 +124,7 @@ class SnapshotStreams:
         return (
             stream.next_offset < snapshot.size_bytes
             and in_flight_size_bytes < window_size_bytes
-            and self._budget.open()
+            and (not stream.is_paced or self._budget.open())
         )
 
     def send(self, peer_id: str, stream: SnapshotStream, *, heartbeat: bool) -> bool:
@@ -145,7 +146,8 @@ class SnapshotStreams:
                 chunk = InstallSnapshot(term, snapshot, stream.next_offset, zlib.crc32(data), data)
                 outbox.put(peer_id, chunk)
                 stream.next_offset += len(data)
-                self._budget.spend_on_files(len(data))
+                if stream.is_paced:
+                    self._budget.spend_on_files(len(data))
         except SnapshotFailed as error:
             self._give_up(error)
         return stream.next_offset > first_offset

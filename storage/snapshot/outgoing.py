@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 from typing import NamedTuple
 
@@ -66,17 +68,14 @@ class StoreSnapshots:
         """
         _check_wanted(cancelled)
         applied_index = copy_database(self._engine, self._path)
-        # The receiver would otherwise get this node's damage, and no intact replica might remain.
-        for file in sorted(self._path.iterdir()):
-            _check_wanted(cancelled)
-            check_table_file(file)
-        reader = SequenceReader(self._path)
-        try:
-            digest = reader.digest(cancelled.is_set)
-        finally:
-            reader.close()
+        with closing(SequenceReader(self._path)) as reader, ThreadPoolExecutor(1) as thread:
+            hashed = thread.submit(reader.digest, cancelled.is_set)
+            # The receiver would otherwise get this node's damage, and no intact replica might remain.
+            for file in sorted(self._path.iterdir()):
+                _check_wanted(cancelled)
+                check_table_file(file)
         _check_wanted(cancelled)
-        return StoreSnapshot(digest, reader.table.size_bytes, applied_index)
+        return StoreSnapshot(hashed.result(), reader.table.size_bytes, applied_index)
 
     def read(self, offset: int, size_bytes: int) -> bytes:
         """Reads `size_bytes` of the snapshot from `offset` on.

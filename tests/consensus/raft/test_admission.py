@@ -2,9 +2,13 @@
 
 import pytest
 
+from consensus import limits
+from consensus.config import CatchUp
 from consensus.membership import Location, Member
+from consensus.raft.messages import AppendResponse, InstallSnapshot, SnapshotResponse
 from consensus.raft.recovery import make_only_voter, payloads_after
-from tests.consensus.cores import Bench
+from tests.consensus.cores import Bench, Outcome
+from tests.consensus.snapshots import MemorySource
 
 JOINER = Member("n4", "z4", "h", 7504)
 
@@ -39,6 +43,42 @@ def test_a_new_address_waits_until_the_admission_is_committed(tmp_path):
     assert bench.state.membership["n0"].host == "h"
     bench.wait(1)
     assert bench.state.membership["n0"].host == "moved"
+
+
+def chunks_sent(bench, peer_id):
+    """How many chunks a member without data gets at once, when it has answered the offer of a snapshot."""
+    term = bench.state.term
+    offers = []
+    for index in range(bench.state.log.last_index, 0, -1):
+        bench.core.receive(peer_id, AppendResponse(term, False, index, 1, 0, 0))
+        offers += [
+            each for to, each in bench.wait(0.2) if to == peer_id and isinstance(each, InstallSnapshot)
+        ]
+    bench.core.receive(peer_id, SnapshotResponse(term, offers[-1].snapshot.digest, True, 0))
+    sent = [each for to, each in bench.wait(0.1) if to == peer_id and isinstance(each, InstallSnapshot)]
+    return sum(bool(each.data) for each in sent)
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_only_the_joiners_of_a_recovery_are_exempt_from_the_rate(tmp_path, monkeypatch, restarts):
+    monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_SIZE_BYTES", 100)
+    source = MemorySource(bytes(1_000))
+    bench = Bench(tmp_path, size=1, joiners=lambda: [JOINER], catch_up=CatchUp(1), snapshot_source=source)
+    make_only_voter(bench.store, Member("n0", "z0", "h", 7500), b"x")
+    bench.restart()
+    bench.wait(5)
+    source.index = bench.machine.applied_index
+    bench.state.log.delete_before(source.index)
+    bench.core.peer_connected(JOINER.id)
+    bench.wait(1)
+    bench.core.changes.add_learner(Member("n9", "z9", "h", 7509), Outcome())
+    bench.wait(1)
+    if restarts:
+        bench.restart()
+        bench.wait(5)
+    for peer_id in (JOINER.id, "n9"):
+        bench.core.peer_connected(peer_id)
+    assert (chunks_sent(bench, "n9"), chunks_sent(bench, JOINER.id)) == (1, 10)
 
 
 def test_a_recovery_reads_only_the_commands_of_a_log(tmp_path):
