@@ -110,9 +110,10 @@ def _next_steps(
 ) -> str:
     """Instructions for a new cluster, a restored or recovered one, or further nodes."""
     lines = ["", "Next, to restore a backup:" if restores else "Next:"]
-    grows = len(new) + (survivor is not None) == RECOVERED_VOTERS and (restores or survivor is not None)
+    voters = len(new) + (survivor is not None)
+    grows = voters in RECOVERED_VOTERS and (restores or survivor is not None)
     options = "--reason REASON" + (" --add-peers" if grows else "")
-    wait = "stele cluster status --wait" + (f" --voters {RECOVERED_VOTERS}" if grows else "")
+    wait = "stele cluster status --wait" + (f" --voters {voters}" if grows else "")
     if survivor is not None:
         config = shlex.quote(str(config_dir / f"{survivor}.toml"))
         lines += [

@@ -53,7 +53,7 @@ def recover_cluster(
     reason
         Why this was necessary. It is recorded in the journal permanently.
     add_peers
-        If peers names exactly two new nodes, they become voters when they start.
+        If peers names exactly two or four new nodes, they become voters when they start.
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
@@ -118,13 +118,13 @@ def print_recovery(node_id: str, done: Recovery, rebuilt: Rebuilt | None = None,
             "the log has unapplied entries, so the next blocks can be shared too: compare their hashes\n"
         )
     sys.stderr.write(
-        "warning: holds that only the lost nodes had are missing, so expiry waits. Place them again before "
-        "you erase anything, then run: stele retention resume\n"
+        "warning: holds that only the lost nodes had are missing, so expiry waits wherever contents can "
+        "expire. Place them again before you erase anything, then run: stele retention resume\n"
     )
     if add_peers and not done.joining:
         sys.stderr.write(
-            "warning: --add-peers had no effect: it needs exactly two new nodes in peers, and the first run "
-            "of the recovery. Start this node, and add the others with stele cluster add\n"
+            "warning: --add-peers had no effect: it needs exactly two or four new nodes in peers, and the "
+            "first run of the recovery. Start this node, and add the others with stele cluster add\n"
         )
     if done.counters:
         sys.stderr.write(

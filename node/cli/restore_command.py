@@ -24,8 +24,9 @@ from node.restore.private_folder import Interrupted
 from node.restore.rehearsals import read_rehearsals
 from node.restore.verifier import VerifierLost
 from node.trust.keys.signing_keys import SigningKeyInvalid
-from node.upkeep.recovery import NotRecovered, check_request, recover
+from node.upkeep.recovery import RECOVERED_VOTERS, NotRecovered, check_request, recover
 from stele.backup.chains import Source
+from stele.backup.rehearsed import LOCAL_FOLDER
 from stele.backup.repository import BackupInvalid, RepositoryFailed
 from stele.backup.restore import NotWritten
 from stele.cli.options.encryption import IdentityFiles
@@ -79,13 +80,15 @@ def restore_node(
     add_peers: _Flag = False,
     reset_log_key: _Flag = False,
     rehearsals: Path | None = None,
+    kept: Path | None = None,
 ) -> int:
     """Make a new cluster of one node from an archive or a backup, after all nodes were lost.
 
     Restores into the node's empty data directory, replays the archive, verifies the data and its signatures,
-    and recovers. Prints up to which time the data is complete, and how far each ledger is proved. After an
-    interruption, run it again. Exits with 0 if the node is ready to start, 1 if the data is damaged or
-    forged, 2 if it cannot be restored as asked, 74 if the disk is full or fails.
+    and recovers. It first prints its base, the amount to replay and an estimate; at the end, up to which time
+    the data is complete, and how far each ledger is proved. After an interruption, run it again. Exits with 0
+    if the node is ready to start, 1 if the data is damaged or forged, 2 if it cannot be restored as asked, 74
+    if the disk is full or fails.
 
     Parameters
     ----------
@@ -108,17 +111,24 @@ def restore_node(
     yes
         With --until: do not ask.
     add_peers
-        If peers names exactly two new nodes, they become voters when they start.
+        If peers names exactly two or four new nodes, they become voters when they start.
     reset_log_key
         If the key that signs for this data is lost: continue with the new key in log_key_file. Clients that
         do not trust this key yet need a new trust policy.
     rehearsals
-        The file to which steled check-backup records what has passed. The restore prefers a base that it
-        names, and does not check that data again, apart from hashes of files, signatures and roots. So it
-        trusts the machine that has rehearsed. For other data, all checks run.
+        The file to which steled check-backup records what has passed. The restore does not check that data
+        again, apart from hashes of files, signatures and roots. So it trusts the machine that has rehearsed.
+        For other data, all checks run. It takes the base with the lowest estimate.
+    kept
+        The folder of steled check-backup --keep, if that may only read the destination. Only its subfolder
+        base is read, and only a base that --rehearsals names is used.
     """
     try:
         check_request(settings, reason)
+        if kept is not None and (rehearsals is None or not (kept / LOCAL_FOLDER).is_dir()):
+            raise UsageError(f"--kept needs the folder {kept / LOCAL_FOLDER}, and --rehearsals to prove it")
+        if add_peers and 1 + len(settings.other_peers) not in RECOVERED_VOTERS:
+            _warn("--add-peers will have no effect: it needs exactly two or four new nodes in peers")
         until_us = None if until is None else parse_time(restore_point("--until", until))
         with directory.DirectoryLock(settings.data_dir):
             policies = log_key_policies(settings) if log_key_only else _required_policies(policy)
@@ -126,8 +136,9 @@ def restore_node(
             identities = Identities.read(identity)
             confirm = partial(_confirmed_acts, source, identities, is_confirmed=yes)
             passed = None if rehearsals is None else read_rehearsals(rehearsals, place, _warn)
+            is_named = backup is not None
             lines = Installation(
-                settings, source, identities, policies, passed, backup is not None, reset_log_key, _warn
+                settings, source, identities, policies, passed, is_named, reset_log_key, _warn, _print, kept
             ).run(confirm, show_progress)
         _print(lines)
         try:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 
 from node.config import Config
 from node.ledger.own_ledgers import SYSTEM_LEDGER
-from node.restore.rehearsals import Rehearsal, digest_of
 from node.trust.keys.hardware_key_files import take_up_named_keys
 from node.trust.keys.log_key_reset import lacking_log_key
 from node.trust.keys.signing_keys import load_log_keys
@@ -14,7 +13,6 @@ from node.upkeep.recovery import NotRecovered
 from stele.backup.archive import Archive
 from stele.backup.chains import Source, choose, reach_of, read_chains
 from stele.backup.repository import Backup, BackupInvalid, Repository, RepositoryFailed
-from stele.format.times import format_time
 from stele.verify.key_history import KeyHistory
 from stele.verify.note import ED25519, VerifierKey
 from stele.verify.origin import Origin
@@ -43,19 +41,6 @@ def chosen(
         raise NotRecovered(
             f"cluster: the data is of cluster {source.backup.cluster}, not {settings.cluster}: set that name"
         )
-    return source
-
-
-def rehearsed(source: Source, rehearsals: Sequence[Rehearsal]) -> Source:
-    """The same restore from the newest base that a rehearsal has passed, if there is such a base."""
-    until = None if source.until_us is None else format_time(source.until_us)
-    usable = [each for each in rehearsals if until is None or each.complete_until <= until]
-    manifests, ids = {each.manifest for each in usable}, {each.backup for each in usable}
-    if not usable or digest_of(source.backup) in manifests:
-        return source
-    for each in older_bases(source):
-        if each.id in ids and digest_of(each) in manifests and source.repository.has_files(each):
-            return source._replace(backup=each)
     return source
 
 

@@ -13,13 +13,15 @@ import msgspec
 
 from node.config import Config
 from node.restore.checked_restore import CheckedRestore, Report
-from node.restore.choice import check_log_key_early, check_policies_early, older_bases, rehearsed
+from node.restore.choice import check_log_key_early, check_policies_early, older_bases
 from node.restore.later_acts import Deletion, LaterActs
+from node.restore.plan import Plan, plan_of, quickest
 from node.restore.private_folder import private_folder
 from node.restore.rehearsals import Rehearsal
 from node.upkeep.recovery import NotRecovered, check_recoverable, unproved_recoveries
 from node.upkeep.restored import RESTORE_RECORD
 from stele.backup.chains import Source
+from stele.backup.rehearsed import rehearsed_sources
 from stele.common.files import sync_directory, write_private
 from stele.encryption import Identities
 from stele.format.times import format_time
@@ -49,6 +51,7 @@ class Installation:
     """A restore into the locked data directory.
 
     `is_named`: the operator has chosen the backup. `rehearsals` is None without a file of them.
+    `kept` is a copy of the rehearsal's folder. `say` gets the plan before the work.
     """
 
     settings: Config
@@ -59,6 +62,8 @@ class Installation:
     is_named: bool
     reset_log_key: bool
     warn: Callable[[str], None]
+    say: Callable[[list[str]], None]
+    kept: Path | None
 
     def run(
         self,
@@ -81,8 +86,10 @@ class Installation:
         check_policies_early(source, self.policies)
         if not self.reset_log_key:
             check_log_key_early(self.settings, source, self.policies)
+        plan = self._plan()
+        self.say([*plan.lines()])
         with private_folder(work, "data-") as folder, show_progress() as show:
-            lines, store = self._checked(folder, later, show), folder / directory.STORE
+            lines, store = self._checked(plan.source, folder, later, show), folder / directory.STORE
             write_private(store / RESTORE_RECORD, msgspec.json.encode(_Record(request, lines)))
             directory.sync_tree(store)
             store.rename(data_dir / directory.STORE)
@@ -90,9 +97,15 @@ class Installation:
         sync_directory(data_dir)
         return lines
 
-    def _checked(self, folder: Path, later: LaterActs | None, show: Progress) -> list[str]:
+    def _plan(self) -> Plan:
+        source, passed = self.source, self.rehearsals or ()
+        if self.is_named or source.archive is None or not passed:
+            return plan_of(source, passed)
+        made = rehearsed_sources(source, self.kept, {each.backup for each in passed}, self.warn)
+        return quickest(source, passed, made)
+
+    def _checked(self, source: Source, folder: Path, later: LaterActs | None, show: Progress) -> list[str]:
         """Restore into a folder, and return the report. Raises Refused."""
-        source = self.source if self.is_named else rehearsed(self.source, self.rehearsals or ())
         report = Report(source.backup)
         CheckedRestore(
             source,
@@ -110,7 +123,7 @@ class Installation:
         if not report.passed:
             message = f"nothing was restored, because {source.backup.id} has failed the checks above"
             others = [self.source.backup] if source != self.source else older_bases(source)
-            if other := next(filter(source.repository.has_files, others), None):
+            if other := next(filter(self.source.repository.has_files, others), None):
                 message += f". To restore the same writes from another base, add --backup {other.id}"
             raise Refused(message, lines)
         if source.archive is None:
@@ -126,10 +139,11 @@ class Installation:
         for each in unproved_recoveries(store, signed_size):
             fact = f"the data has a recovery that no policy proves: {each}"
             if not self.is_named:
+                stored = source if source.repository is self.source.repository else self.source
                 raise NotRecovered(
                     f"{fact}. If that was a rehearsal, choose a base from before it with --backup, from "
                     "stele backup list. If it was real, add the later policy with another --policy, or "
-                    f"accept it with --backup {source.backup.id}"
+                    f"accept it with --backup {stored.backup.id}"
                 )
             report.warnings.append(fact)
         if self.rehearsals is not None and report.trusted is None:

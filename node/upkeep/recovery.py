@@ -53,8 +53,8 @@ from storage.store import LedgerInfo, Store, lost_writes
 RECOVERIES_TABLE = "recoveries"
 """A table of the ledger $system that records recoveries: who, when, lost members and shared blocks."""
 
-RECOVERED_VOTERS = 3
-"""A recovered cluster can grow by itself if `peers` names exactly this many nodes, apart from former members.
+RECOVERED_VOTERS = (3, 5)
+"""A recovered cluster can grow by itself if `peers` names this many nodes, apart from former members.
 
 With another number, some of the nodes may be meant as standbys.
 """
@@ -117,7 +117,7 @@ def recover(
 ) -> Recovery:
     """Make this node the only member of a new cluster that has its data.
 
-    With `add_peers`, two new nodes in `peers` become voters when they start.
+    With `add_peers`, two or four new nodes in `peers` become voters when they start.
     `check` verifies copied data before it is used, and returns the first damage found. `reset_log_key`: if
     log_key_file lacks the current checkpoint signing key, adopt the new key in that file. `discard_future`:
     truncate the Raft log at the first unapplied entry that is dated ahead of this clock. `discard_unapplied`:
@@ -209,7 +209,7 @@ def _member(peer: Peer) -> Member:
 def _joining(config: Config, members: Membership) -> tuple[str, ...]:
     """The ids of the peers that will join the recovered cluster by themselves."""
     new = tuple(peer.id for peer in config.other_peers if peer.id not in {*members.ids, *members.retired})
-    return new if 1 + len(new) == RECOVERED_VOTERS else ()
+    return new if 1 + len(new) in RECOVERED_VOTERS else ()
 
 
 def _recorded_joining(store: Store) -> tuple[str, ...]:

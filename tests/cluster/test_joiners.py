@@ -109,6 +109,17 @@ def test_absent_nodes_are_no_members_and_any_leader_admits_them(nodes: Recovered
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("nodes", [("n3", "n4", "n5", "n6", "n7")], indirect=True)
+def test_five_nodes_become_voters(nodes: Recovered) -> None:
+    nodes.recover("n3")
+    nodes.start("n3", "n4", "n5", "n6")
+    nodes.roles("--voters=4")
+    assert "steled@n7" in nodes.cluster("check").err
+    nodes.start("n7")
+    assert list(nodes.roles("--voters=5").values()) == ["voter"] * 5
+
+
+@pytest.mark.extended
 def test_a_standby_stays_one(nodes: Recovered) -> None:
     nodes.recover("n3")
     nodes.start("n3")

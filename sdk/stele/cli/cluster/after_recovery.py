@@ -39,11 +39,12 @@ def steps_left(recovery: LastRecovery | None, found: Diagnostics) -> Iterator[st
     if recovery is None:
         return
     status = found.status
-    if sum(each.voter for each in status.members) < VOTERS_MIN:
+    is_small = sum(each.voter for each in status.members) < VOTERS_MIN
+    if is_small or recovery.is_open:
         absent = [each for each in recovery.joining if status.member(each) is None]
         for node in absent:
             yield f"unless {node} was removed, start it, and it joins: systemctl enable --now steled@{node}"
-        if recovery.is_open and not recovery.joining:
+        if is_small and recovery.is_open and not recovery.joining:
             yield "add voters: stele cluster add ID --zone ZONE --raft HOST:7500 --http HOST:7400 --promote"
     if not recovery.is_open:
         return

@@ -138,7 +138,7 @@ def resume_expiry(*, yes: Flag = False, session: Session = SESSION) -> int:
         resumed = client.resume_expiry()
     session.printer().items([{"ledger": each, "expiry": "resumed"} for each in resumed], ("ledger", "expiry"))
     if not resumed:
-        complain("expiry runs, and was not waiting in any ledger")
+        complain("expiry runs. No ledger with contents that can expire was waiting")
     return Exit.OK
 
 
