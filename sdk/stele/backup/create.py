@@ -108,7 +108,7 @@ class Copying:
     @property
     def finished(self) -> Backup | None:
         """The files that are stored so far, for another attempt. It is not a whole backup."""
-        return self._head and self._manifest(self._head, list(self._known.values()))
+        return self._manifest(self._head, list(self._known.values())) if self._head else None
 
     async def run(self, earlier: Backup | None, unfinished: Backup | None = None) -> Backup:
         """Run the backup.
