@@ -2,6 +2,7 @@
 
     archive/id                                a random id, by which a cluster knows its destination
     archive/bases/                            a repository of the base backups, whose lineages repeat the id
+    archive/rehearsed/                        a repository of the bases that rehearsals store (rehearsed.py)
     archive/log/<chain>/<folder>/<segment>    named <last>-<after>-<time>.seg
     archive/recipients/<chain>.json           the public keys for which a chain is encrypted
     archive/recipients/<chain>.mixed          says that an archiver has ignored those keys

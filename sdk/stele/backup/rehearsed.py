@@ -37,7 +37,7 @@ def bases_in(repository: Repository) -> list[Base]:
 
 
 def _position(base: Base) -> tuple[int, int, str]:
-    return base.backup.applied_index, base.link.at_us, base.backup.id
+    return base.link.at_us, base.backup.applied_index, base.backup.id
 
 
 def rehearsed_sources(
