@@ -25,6 +25,7 @@ from stele.backup.recipients import recipients_of_chain
 from stele.backup.rehearsed import LOCAL_FOLDER, rehearsed_repository, remove_outdated
 from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed, id_at, is_database_file
 from stele.common.files import replacing
+from stele.common.object_store import patiently
 from stele.encryption import Identities, Recipients
 from stele.encryption.streams import Writable, encrypting
 
@@ -151,15 +152,21 @@ class _Upload:
         """Store a file under a new tag, so that it replaces none."""
         tag = secrets.token_hex(8)
         file = replace(file, encrypted=Ciphertext(tag, 0, "")) if self._recipients else replace(file, tag=tag)
-        try:
+
+        def write() -> None:
+            nonlocal file
             with self._repository.writer(draft.path_of(file)) as target:
                 stored = _Hashing(target.write)
                 with encrypting(stored, self._recipients) as plain:
-                    sha256 = _copied(path, plain)
+                    file = replace(file, sha256=_copied(path, plain))
+            if file.encrypted:
+                file = replace(file, encrypted=Ciphertext(tag, stored.size_bytes, stored.hashed.hexdigest()))
+
+        try:
+            patiently(write)
         except (BaseError, OSError) as error:
             raise self._repository.failure(error, draft.path_of(file)) from error
-        encrypted = Ciphertext(tag, stored.size_bytes, stored.hashed.hexdigest()) if file.encrypted else UNSET
-        return replace(file, sha256=sha256, encrypted=encrypted)
+        return file
 
 
 def _copied(path: Path, target: Writable) -> str:

@@ -53,6 +53,7 @@ from stele.cli.backups.places import (
     verify_files,
     warning_of_versions,
 )
+from stele.cli.backups.rehearsed_bases import mention_rehearsed, prune_rehearsed, verify_rehearsed
 from stele.cli.options.connection import SESSION, Flag, Output, Session
 from stele.cli.options.encryption import RecipientTexts
 from stele.cli.process.exits import Exit, InputError, UsageError, complain
@@ -238,6 +239,7 @@ def list_archive(archive: Archive, output: Output | None) -> None:
         complain(
             f"the archive has {plural(len(rows), 'base')}: add --archive for the times that they restore"
         )
+    mention_rehearsed(archive)
     _point_out_choices(chains)
 
 
@@ -302,6 +304,8 @@ def verify_archive(archive: Archive, base_id: str | None) -> None:
         raise InputError("a part of the archive was not checked: retrieve its files")
     if not any(each.bases for each in chosen):
         raise InputError("the archive has no base yet, so it can restore nothing")
+    if base_id is None:
+        verify_rehearsed(archive)
 
 
 def _faults_of(archive: Archive, chain: Chain, *, is_encrypted: bool) -> Iterator[BackupInvalid]:
@@ -370,6 +374,7 @@ class Pruning:
             elif bases.unreadable:
                 bases.remove([])  # Refuses, because such a base may need any file or segment.
             self._delete()
+            prune_rehearsed(archive, delete_unreadable=delete_unreadable)
         else:
             complain("the archive was not pruned: add --keep-days")
         left = read_chains(archive)
