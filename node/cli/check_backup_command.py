@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from functools import partial
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated
 
@@ -16,24 +14,25 @@ from cyclopts import Parameter
 from node import limits
 from node.cli.checking import report_document, show_progress
 from node.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_USAGE, fail
-from node.restore.checked_restore import CannotCheck, CheckedRestore, Report, read_policies
-from node.restore.choice import check_policies_early
+from node.restore.backup_checks import BackupChecks
+from node.restore.checked_restore import CannotCheck, Report, read_policies
+from node.restore.kept_copy import KeptCopy
 from node.restore.private_folder import Interrupted, private_folder
-from node.restore.rehearsals import Rehearsal, is_within, recording
+from node.restore.rehearsals import appending, is_within
 from node.restore.verifier import VerifierLost
-from stele.backup.chains import Source, choose, newest_of
-from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed
+from stele.backup.repository import BackupArchived, BackupInvalid, Repository, RepositoryFailed
 from stele.backup.restore import NotWritten
 from stele.cli.backups.archives import required_archive
-from stele.cli.options.encryption import IdentityFiles
+from stele.cli.backups.copies import recipients_of
+from stele.cli.options.encryption import IdentityFiles, RecipientTexts
 from stele.cli.process.entry import EXIT_BY_SIGNAL
+from stele.cli.process.exits import UsageError
 from stele.encryption import EncryptionError, Identities
 from stele.format.times import format_time
 from stele.format.visible import make_visible
 from stele.format.wording import plural
 from stele.verify.errors import NewerFormat
-from storage.database import directory
-from storage.errors import DiskSpaceShort, FormatUnknown, StorageFailed
+from storage.errors import FormatUnknown, OwnedByOther, StorageError, StoreInUse
 
 
 def check_backup(
@@ -46,6 +45,9 @@ def check_backup(
     identity: IdentityFiles = (),
     temp_dir: Path | None = None,
     rehearsals: Path | None = None,
+    keep: Path | None = None,
+    whole: Annotated[bool, Parameter(negative="")] = False,
+    recipient: RecipientTexts = (),
     json_output: Annotated[bool, Parameter(name="--json", negative="")] = False,
 ) -> int:
     """Restore a backup into a temporary folder, and verify its data and signatures.
@@ -72,10 +74,16 @@ def check_backup(
     rehearsals
         A file to which a line is appended for each backup or base that passes. With that file, steled restore
         skips the long checks of the same data. Keep it like the policy, outside the destination.
+    keep
+        A folder that keeps the checked copy of the archive, in plaintext. The next run replays and checks
+        only new segments; without a usable copy it checks everything, in this folder. Each run stores its
+        result as a base, which a restore with --rehearsals takes.
+    whole
+        With --keep: check everything, also the copy's newest base, while other runs continue the copy. After
+        a failure, the copy and its bases are no longer trusted.
     json_output
         Print the report as one line of JSON.
     """
-    reports: list[Report] = []
     try:
         if not policy:
             raise CannotCheck(
@@ -85,69 +93,69 @@ def check_backup(
         policies, identities = read_policies(policy), Identities.read(identity)
         if temp_dir is not None and not temp_dir.is_dir():
             raise CannotCheck(f"--temp-dir: there is no directory {temp_dir}")
-        with (
-            _recorder(rehearsals, place) as record,
-            private_folder(temp_dir, "stele-check-backup-") as folder,
-            show_progress() as show,
-        ):
-            for find in _sources(Repository(place, is_patient=True), backup, without_archive):
-                reports.append(report := Report())
-                try:
-                    source = find(report.warnings.append)
-                    report.backup = source.backup
-                    if not json_output:  # That report has the result of fsck in any case.
-                        check_policies_early(source, policies)
-                    CheckedRestore(
-                        source, identities, policies, folder, report, show, stops_early=not json_output
-                    ).run()
-                except BackupInvalid as error:
-                    report.data.add("backup", str(error))
-                directory.remove(folder / directory.STORE)
-                if report.passed:
-                    record(report.rehearsal())
+        if rehearsals is not None:
+            _check_file(rehearsals, place)
+        kept = None if keep is None else _kept(keep, rehearsals, place, backup is not None or without_archive)
+        with ExitStack() as stack:
+            parent = temp_dir if kept is None or whole else stack.enter_context(kept.locked())
+            folder = stack.enter_context(private_folder(parent, "stele-check-backup-"))
+            show, repository = stack.enter_context(show_progress()), Repository(place, is_patient=True)
+            archive = required_archive(repository, backup, is_skipped=without_archive)
+            checks = BackupChecks(
+                repository, archive, identities, policies, rehearsals, folder, show, not json_output
+            )
+            if kept is None:
+                reports = checks.whole(backup)
+            elif whole:
+                reports = checks.whole_beside(kept)
+            else:
+                reports = checks.continuing(kept, recipients_of(recipient, plain=False))
     except Interrupted as interrupt:
         return fail("interrupted; the temporary folder was deleted", EXIT_BY_SIGNAL + interrupt.number)
     except (
+        BackupArchived,
         CannotCheck,
         EncryptionError,
         RepositoryFailed,
         FormatUnknown,
         NewerFormat,
+        OwnedByOther,
         PermissionError,
+        StoreInUse,
+        UsageError,
         VerifierLost,
     ) as error:
         return fail(str(error), EXIT_USAGE)
-    except (NotWritten, DiskSpaceShort, StorageFailed, OSError) as error:
+    except BackupInvalid as error:
+        return fail(str(error), EXIT_FAILED)
+    except (NotWritten, StorageError, OSError) as error:
+        option = "--temp-dir" if keep is None or whole else "--keep"
         return fail(
-            f"cannot use the temporary folder: {error}. Choose another disk with --temp-dir",
+            f"cannot use the temporary folder: {error}. Choose another disk with {option}",
             limits.DISK_EXIT_CODE,
         )
     sys.stdout.write(_as_json(reports) if json_output else make_visible("".join(map(_as_text, reports))))
     return EXIT_OK if all(each.passed for each in reports) else EXIT_FAILED
 
 
-@contextmanager
-def _recorder(path: Path | None, place: str) -> Iterator[Callable[[Rehearsal], None]]:
+def _check_file(path: Path, place: str) -> None:
     """Open the file of rehearsals before the long work. Raises CannotCheck."""
-    if path is not None and is_within(path, place):
+    if is_within(path, place):
         raise CannotCheck(f"--rehearsals: keep {path} outside {place}, where a forger could change it")
-    with ExitStack() as stack:
-        try:
-            record = (lambda _: None) if path is None else stack.enter_context(recording(path))
-        except OSError as error:
-            raise CannotCheck(f"--rehearsals: {path}: {error.strerror or error}") from error
-        yield record
+    try:
+        with appending(path):
+            pass
+    except OSError as error:
+        raise CannotCheck(f"--rehearsals: {path}: {error.strerror or error}") from error
 
 
-def _sources(
-    repository: Repository, backup: str | None, without_archive: bool
-) -> list[Callable[[Callable[[str], None]], Source]]:
-    """What to check: the named backup or base, or else the newest backup and the archive."""
-    archive = required_archive(repository, backup, is_skipped=without_archive)
-    if backup is not None or archive is None:
-        return [partial(choose, repository, archive, backup, None)]
-    beside = [partial(choose, repository, None, None, None)] if repository.manifests() else []
-    return [*beside, partial(newest_of, archive)]
+def _kept(folder: Path, rehearsals: Path | None, place: str, is_partial: bool) -> KeptCopy:
+    """Raises CannotCheck and OSError."""
+    if rehearsals is None or is_partial:
+        raise CannotCheck("--keep needs --rehearsals, and excludes --backup and --without-archive")
+    if is_within(folder, place):
+        raise CannotCheck(f"--keep: {folder} lies in {place}, where a forger could change it")
+    return KeptCopy(folder, rehearsals)
 
 
 def _as_json(reports: list[Report]) -> str:
@@ -157,7 +165,9 @@ def _as_json(reports: list[Report]) -> str:
     if len(reports) > 1 or last.replayed_entries is not None:
         complete = format_time(last.complete_us) if last.complete_us and last.passed else None
         replay = {"replayed_entries": last.replayed_entries, "complete_until": complete}
-        document["archive"] = _document(last) | replay
+        document["archive"] = _document(last) | replay | {"stored_base": last.stored_base}
+    if len(reports) > 2:
+        document["kept"] = _document(reports[1])
     return json.dumps(document) + "\n"
 
 

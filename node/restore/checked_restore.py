@@ -1,6 +1,6 @@
 """Restores a backup or an archive into a folder, and verifies its data and signatures.
 
-`steled restore` keeps the result, and `steled check-backup` deletes it.
+`steled restore` keeps the result, and `steled check-backup` deletes it or continues it later (kept_copy.py).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from node.restore.verifier import Signed, verifying
 from node.trust.keys.key_journal import RecordedKeys
 from node.upkeep.restored import note_unstarted
 from stele.backup.chains import Source
-from stele.backup.repository import Backup, BackupInvalid
+from stele.backup.repository import Backup, BackupArchived, BackupInvalid
 from stele.backup.restore import restore
 from stele.common.text import NotText, restored
 from stele.encryption import Identities
@@ -78,6 +78,12 @@ class Report:
     trusted: Rehearsal | None = None
     is_foreign: bool = False
     """Whether the policies have refused the whole cluster, so that the data was not checked."""
+    applied_index: int = 0
+    has_run_fsck: bool = False
+    is_continued: bool = False
+    """Whether the replay began at a kept copy."""
+    stored_base: str | None = None
+    """The id of the base that was made from the result."""
 
     @property
     def passed(self) -> bool:
@@ -107,6 +113,10 @@ class Report:
                 "instead of fsck and the verifier. Checked the hashes of files, the signatures of segments, "
                 "and the roots of journals"
             )
+        if self.is_continued:
+            yield "continued the kept copy: checked the signatures of new segments, and the roots of journals"
+        if self.stored_base is not None:
+            yield f"kept the copy, and stored it as the base {self.stored_base}"
         if self.passed and self.replayed_entries is not None and self.complete_us is not None:
             entries = plural(self.replayed_entries, "log record")
             yield f"replayed {entries}: the data is complete up to {format_time(self.complete_us)}"
@@ -149,7 +159,8 @@ class CheckedRestore:
     `is_kept`: a node will run on the data. `later_keys` are statements about keys from after the time that
     is restored. `stops_early`: skip the long checks if no policy proves the cluster. `rehearsals` may stand
     for those checks. `check_first` can refuse the data before them; it gets the number of blocks of $system
-    that the policies prove.
+    that the policies prove. `copy` is a folder with a checked store, which stands for the source's base.
+    `repeats_checks`: a rehearsal only proves its base, and does not stand for the long checks.
     """
 
     source: Source
@@ -163,19 +174,21 @@ class CheckedRestore:
     stops_early: bool = True
     rehearsals: Sequence[Rehearsal] = ()
     check_first: Callable[[Store, int], None] = lambda store, signed_size: None
+    copy: Path | None = None
+    repeats_checks: bool = False
 
     def run(self) -> None:
         """Disk errors, an unknown format and failures of the destination are raised. Damage is reported."""
         try:
-            self._pin_manifest()
-            self._download()
-            if not fsck.is_store(self.folder):
-                raise NotAStore("the backup has no database")
-            note_unstarted(self.folder)
-            upgrade_closed(self.folder / directory.STORE)
-            if self.is_kept:
-                _forget_scans(self.folder / directory.STORE)
+            self._by_digest = {} if self.repeats_checks else {each.digest: each for each in self.rehearsals}
+            if self.copy is None:
+                self._take_base()
+            else:
+                directory.copy_store(self.copy / directory.STORE, self.folder / directory.STORE)
+                self.report.is_continued = True
             self._check(self._replay())
+        except BackupArchived:
+            raise
         except BackupInvalid as error:
             self.report.journals = []
             self.report.data.add("backup", str(error))
@@ -186,12 +199,21 @@ class CheckedRestore:
                 raise
             self.report.data.add("store", str(error))
 
+    def _take_base(self) -> None:
+        self._pin_manifest()
+        self._download()
+        if not fsck.is_store(self.folder):
+            raise NotAStore("the backup has no database")
+        note_unstarted(self.folder)
+        upgrade_closed(self.folder / directory.STORE)
+        if self.is_kept or self.source.archive is not None:
+            _forget_scans(self.folder / directory.STORE)
+
     def _pin_manifest(self) -> None:
         """Read the list of files once, because the destination could answer differently the next time."""
         backup = msgspec.structs.replace(self.source.backup, files=tuple(self.source.backup.files))
         self.source = self.source._replace(backup=backup)
         self.report.manifest_digest = digest_of(backup)
-        self._by_digest = {each.digest: each for each in self.rehearsals}
         self._note_digest(self.report.manifest_digest)
 
     def _note_digest(self, digest: str) -> None:
@@ -216,7 +238,7 @@ class CheckedRestore:
         report.is_foreign = self.stops_early and any(
             each.ledger == SYSTEM_LEDGER and each.result == "failed" for each in report.journals
         )
-        if report.data.findings or report.is_foreign or report.trusted is not None:
+        if report.data.findings or report.is_foreign or report.is_continued or report.trusted is not None:
             return
         self._check_data(signed, revisions * _SCRATCH_SIZE_BYTES)
 
@@ -236,6 +258,7 @@ class CheckedRestore:
 
     def _is_sound(self) -> bool:
         """Run fsck. After damage, no journal counts as verified."""
+        self.report.has_run_fsck = True
         self.report.data = data = fsck.check(self.folder, self.show, fault_of_log)
         if any(each.where == STORE_FORMAT_PLACE for each in data.findings):
             raise FormatUnknown(f"cannot read the backup: {data.findings[0].what}")
@@ -276,8 +299,14 @@ class CheckedRestore:
             if source.archive is None:
                 drop_unapplied(store)
                 return {}
-            replay = Replay(store, source.archive, source, self.identities, note_entry)
+            is_proved = report.is_continued or any(
+                each.is_base and each.digest == report.manifest_digest for each in self.rehearsals
+            )
+            replay = Replay(
+                store, source.archive, source, self.identities, note_entry, is_base_proved=is_proved
+            )
             replay.run(self.show)
+            report.applied_index = store.machine.applied_index
         report.complete_us, report.replayed_entries = replay.complete_us, replay.entries
         report.warnings += replay.warnings
         return replay.signers

@@ -5,25 +5,27 @@ A digest names the data exactly. It covers a manifest, and so the hash of each f
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import os
-from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 import msgspec
 
 from stele.backup.repository import Backup
+from stele.common.files import write_whole
 
-_SEED = b"stele rehearsal 1\n"
+SEED = b"stele rehearsal 1\n"
 """Change this with each new check of fsck or the verifier, so that earlier rehearsals no longer count."""
 _LINES_MAX = 10_000
 """Only the newest lines are read."""
 _LINE_SIZE_BYTES_MAX = 1_024
 
 
-class Rehearsal(msgspec.Struct, frozen=True):
+class Rehearsal(msgspec.Struct, frozen=True, omit_defaults=True):
     """A line of the file. `manifest` is the digest before the replay, and `digest` the one after it."""
 
     backup: str
@@ -31,30 +33,66 @@ class Rehearsal(msgspec.Struct, frozen=True):
     digest: str
     complete_until: str
     checked_at: str
+    is_base: bool = False
+    """Whether the backup was made from a kept copy. No segment proves such a base, only this line."""
 
 
 def digest_of(backup: Backup) -> str:
     """Raises RepositoryFailed."""
     whole = msgspec.structs.replace(backup, files=tuple(backup.files))
-    return hashlib.sha256(_SEED + msgspec.json.encode(whole)).hexdigest()
+    return hashlib.sha256(SEED + msgspec.json.encode(whole)).hexdigest()
 
 
 def extended(digest: str, entry: bytes) -> str:
     return hashlib.sha256(digest.encode() + entry).hexdigest()
 
 
+def record(path: Path, rehearsal: Rehearsal) -> None:
+    """Append to the file. A base also cuts it to the lines that are read. Raises OSError."""
+    line = msgspec.json.encode(rehearsal) + b"\n"
+    with appending(path) as file:
+        if rehearsal.is_base and len(lines := _lines(file)) >= _LINES_MAX:
+            _replace(path, [*lines[1 - _LINES_MAX :], line.rstrip()])
+            return
+        size_bytes = file.seek(0, os.SEEK_END)
+        is_torn = size_bytes > 0 and os.pread(file.fileno(), 1, size_bytes - 1) != b"\n"
+        file.write(b"\n" * is_torn + line)
+        os.fsync(file.fileno())
+
+
+def withdraw_bases(path: Path) -> None:
+    """Delete the lines of all bases that were made from a kept copy. Raises OSError."""
+    with appending(path) as file:
+        _replace(path, [msgspec.json.encode(each) for each in _decoded(file) if not each.is_base])
+
+
 @contextmanager
-def recording(path: Path) -> Iterator[Callable[[Rehearsal], None]]:
-    """Open or create the file, and yield a function that appends to it. Raises OSError."""
-    with open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o644), "r+b", buffering=0) as file:
+def appending(path: Path) -> Iterator[BinaryIO]:
+    """Open or create the file. Writers lock its folder, because they may replace it. Raises OSError."""
+    folder = os.open(path.resolve().parent, os.O_RDONLY)
+    try:
+        fcntl.flock(folder, fcntl.LOCK_EX)
+        with open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o644), "r+b", buffering=0) as file:
+            yield file
+    finally:
+        os.close(folder)
 
-        def append(rehearsal: Rehearsal) -> None:
-            size_bytes = file.seek(0, os.SEEK_END)
-            is_torn = size_bytes > 0 and os.pread(file.fileno(), 1, size_bytes - 1) != b"\n"
-            file.write(b"\n" * is_torn + msgspec.json.encode(rehearsal) + b"\n")
-            os.fsync(file.fileno())
 
-        yield append
+def _replace(path: Path, lines: list[bytes]) -> None:
+    write_whole(path.resolve(), b"".join(each + b"\n" for each in lines), mode=0o644)
+
+
+def _lines(file: BinaryIO) -> list[bytes]:
+    file.seek(max(0, file.seek(0, os.SEEK_END) - _LINES_MAX * _LINE_SIZE_BYTES_MAX))
+    return file.read(_LINES_MAX * _LINE_SIZE_BYTES_MAX).splitlines()
+
+
+def _decoded(file: BinaryIO) -> list[Rehearsal]:
+    found = []
+    for line in _lines(file):
+        with suppress(msgspec.MsgspecError, UnicodeDecodeError):  # The report says what is used.
+            found.append(msgspec.json.decode(line, type=Rehearsal))
+    return found[-_LINES_MAX:]
 
 
 def is_within(path: Path, place: str) -> bool:
@@ -67,13 +105,9 @@ def read_rehearsals(path: Path, place: str, warn: Callable[[str], None]) -> list
     if is_within(path, place):
         warn(f"--rehearsals: {path} is not trusted, because it lies in {place}")
         return []
-    found = deque[Rehearsal](maxlen=_LINES_MAX)
     try:
         with path.open("rb") as file:
-            file.seek(max(0, file.seek(0, os.SEEK_END) - _LINES_MAX * _LINE_SIZE_BYTES_MAX))
-            for line in file.read(_LINES_MAX * _LINE_SIZE_BYTES_MAX).splitlines():
-                with suppress(msgspec.MsgspecError, UnicodeDecodeError):  # The report says what is used.
-                    found.append(msgspec.json.decode(line, type=Rehearsal))
+            return _decoded(file)
     except OSError as error:
         warn(f"--rehearsals: {path}: {error.strerror or error}")
-    return [*found]
+        return []

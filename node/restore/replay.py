@@ -42,7 +42,10 @@ def drop_unapplied(store: Store) -> DurableLog:
 
 
 class Replay:
-    """Applies the segments that follow a base. The caller must then judge the keys in `signers`."""
+    """Applies the segments that follow a base. The caller must then judge the keys in `signers`.
+
+    `is_base_proved`: an earlier replay has made the base, so no segment with all roots need follow it.
+    """
 
     def __init__(
         self,
@@ -51,6 +54,8 @@ class Replay:
         source: Source,
         identities: Identities,
         on_entry: Callable[[bytes], None],
+        *,
+        is_base_proved: bool,
     ) -> None:
         self._store = store
         self._on_entry = on_entry
@@ -62,11 +67,11 @@ class Replay:
         self._first_index = log.last_index
         self._end = digest(log.records(log.last_index, count_max=1, size_bytes_max=0)[0])
         self._unsynced_size_bytes = 0
-        self._is_base_proved = False
+        self._is_base_proved = is_base_proved
         self._readable_segments = 0
         self._locked: Segment | None = None
         """The newest segment that no identity opens. Another archiver may have stored its entries too."""
-        self.complete_us = 0
+        self.complete_us = source.base.link.at_us if is_base_proved else 0
         """The data has every write that was acknowledged before this time."""
         self.signers: dict[bytes, str] = {}
         """The public keys that have signed segments, each with the path of its first."""
