@@ -50,12 +50,9 @@ def rehearsed_sources(
     if (archive := source.archive) is None or source.end is None:
         return []
     found: list[Source] = []
-    openers = [lambda: rehearsed_repository(archive)]
-    if keep is not None:
-        openers.insert(0, lambda: Repository(str(keep / LOCAL_FOLDER), missing_ok=True))
-    for open_repository in openers:
+    for folder in [keep / LOCAL_FOLDER, None] if keep else [None]:
         try:
-            repository = open_repository()
+            repository = Repository(str(folder), missing_ok=True) if folder else rehearsed_repository(archive)
             named = [repository.outline(each) for each in repository.manifests().values() if each.id in ids]
             found += [
                 source._replace(repository=repository, backup=each)
