@@ -69,7 +69,7 @@ def quickest(source: Source, rehearsals: Sequence[Rehearsal], made: Iterable[Sou
     Raises RepositoryFailed.
     """
     own = plan_of(source, rehearsals)
-    plans = [own] if source.repository.has_files(source.backup) else []
+    plans = [own] if _is_complete(source) else []
     if not (plans and own.is_rehearsed):
         plans += [plan_of(each, rehearsals) for each in islice(_older(source, rehearsals), 1)]
     proved = (each for each in made if _is_rehearsed(each, rehearsals))
@@ -94,7 +94,14 @@ def _older(source: Source, rehearsals: Sequence[Rehearsal]) -> Iterator[Source]:
     bases = [each for each in bases if each.link.chain == link.chain and each.link.at_us < link.at_us]
     for base in sorted(bases, key=lambda each: each.link.at_us, reverse=True)[:_TRIED_BASES_MAX]:
         other = source._replace(backup=base.backup)
-        if _is_rehearsed(other, rehearsals) and source.repository.has_files(base.backup):
-            reached = reach_of(source.archive, [base]).get(base.backup.id)
-            if reached is not None and reached.at_us >= (source.until_us or source.end.at_us):
-                yield other
+        if _is_rehearsed(other, rehearsals) and _is_complete(other):
+            yield other
+
+
+def _is_complete(source: Source) -> bool:
+    """Whether no file or segment is missing. Missing segments would make a plan look quicker."""
+    if source.archive is not None and source.end is not None:
+        reached = reach_of(source.archive, [source.base]).get(source.backup.id)
+        if reached is None or reached.at_us < (source.until_us or source.end.at_us):
+            return False
+    return source.repository.has_files(source.backup)
