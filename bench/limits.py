@@ -65,6 +65,12 @@ QUERIES_RATE_PER_S: Final = 200.0
 QUERIES_PGBENCH_CLIENTS: Final = 4
 QUERIES_PGBENCH_PER_S: Final = 60
 
+RECOVERY_PUTS: Final = 2_000_000
+RECOVERY_INTERVAL_PUTS: Final = 120_000
+"""At 200 writes a second, the shipped rehearsal finds this many new ones."""
+RECOVERY_BATCH_WRITES: Final = 250
+RECOVERY_CONNECTIONS: Final = 4
+
 PROOFS_DOCUMENTS: Final = 200_000
 PROOFS_SAMPLES: Final = 100
 
