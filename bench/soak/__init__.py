@@ -11,7 +11,7 @@ After that, an archiver runs, a client commits nested transactions through a gat
 restarted. Every tenth put is then a verified write, whose receipt is verified offline.
 
 The schedule in steps.py also has backups, erasures, expiry, a replaced member, a handover, killed leaders and
-a rehearsal. In the end, all nodes and the archiver are killed under load, and three new voters are restored
+rehearsals. In the end, all nodes and the archiver are killed under load, and three new voters are restored
 from the archive. A run continues after a failed step. It exits with 1 unless all of these conditions hold:
 
 - Every step, put, receipt and verified read succeeded. No node ended by itself, or failed to stop cleanly.

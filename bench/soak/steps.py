@@ -144,8 +144,8 @@ async def start_of_gateway(soak: Soak) -> str:
 
 
 async def rehearsal(soak: Soak) -> str:
-    options = ("--policy", soak.policy, "--rehearsals", soak.rehearsals, "--temp-dir", soak.cluster.folder)
-    await soak.spared.steled("check-backup", soak.archive, *options)
+    options = ("--rehearsals", soak.rehearsals, "--keep", soak.cluster.folder / "kept")
+    await soak.spared.steled("check-backup", soak.archive, "--policy", soak.policy, *options)
     return "passed"
 
 
@@ -249,13 +249,16 @@ SCHEDULE: tuple[tuple[float, Callable[[Soak], Awaitable[str]]], ...] = (
     (0.23, start_of_archiver),
     (0.24, start_of_gateway),
     (0.26, replacement),
+    (0.30, rehearsal),
     (0.36, killed_leader),
     (0.42, expiry),
+    (0.50, rehearsal),
     (0.55, backup),
     (0.62, handover),
     (0.70, erasure),
+    (0.72, rehearsal),
     (0.78, killed_leader),
     (0.82, backup),
-    (0.86, rehearsal),
+    (0.88, rehearsal),
 )
 """Each step begins at this share of the run, or when the step before it has ended."""
