@@ -85,6 +85,10 @@ TRIAL_JUDGED_WITHIN_S = 300.0
 ARCHIVER_RESTART_S = 0.5
 """The pause before an archiver that has exited starts again, and between two looks at its archive."""
 
+REHEARSAL_POLL_S = 0.02
+REHEARSAL_KILLED_WITHIN_S = 1.0
+"""A rehearsal is killed at most so long after its first change of the kept copy."""
+
 QUIET_TIMEOUT_S = 100.0
 """How long idle nodes may take to finish pending work. It exceeds their KEEPALIVE_TIMEOUT_S."""
 

@@ -322,6 +322,8 @@ class Laboratory:
         if self._plan.archives and archiver.is_in(packages) and (other is None or archiver.is_in([other])):
             place = self._plan.folder / archiver.NAME
             self._archiver = archiver.Archiver(self._cluster, place, builds.python_path(packages))
+            if archiver.keeps_copies(packages):
+                await self._beside("the first rehearsal", self._archiver.rehearse_first())
 
     async def _create(self, session: aiohttp.ClientSession, path: str) -> None:
         async with asyncio.timeout(limits.READY_TIMEOUT_S):
@@ -495,11 +497,12 @@ class Laboratory:
         if self._archiver is not None and self._archiver.has_caught_up:
             self._progress("restoring the archive")
             try:
-                found = await self._archiver.judge(self.result.faults)
+                found = await self._archiver.judge(self.result.faults, self._plan.seed)
             except Exception as error:
                 found = [not_judged("the archive", error)]
             self.result.anomalies += found
             self.result.judged["restored blocks"] = self._archiver.judged
+            self.result.judged["killed rehearsals"] = self._archiver.killed
 
     async def check_rest(self) -> None:
         """Compares what idle nodes hold with what they held before the load."""

@@ -6,8 +6,8 @@ compared with the API model. The main invariants are:
 
 - An answer as of a block changes only by an erasure, and then says so.
 - A scan, an index and a proof give the same rows and warnings.
-- No file of the ledger, of a moved source or of a pruned backup has erased content.
-- A restore from the log archive loses no write, hold or erasure.
+- No file of the ledger, of a moved source, of a pruned backup or of a rehearsal's copy has erased content.
+- A restore from the log archive loses no write, hold or erasure, even from the base of a rehearsal.
 - Migrations with renames, initial values and cascades give the same answers in every copy.
 - Holds and retention keep contents, attachments and contexts.
 - Receipts and errors show nothing of other documents or of holds.

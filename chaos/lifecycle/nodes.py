@@ -71,6 +71,11 @@ def stele(*arguments: object) -> str:
     return _output(command_line.run, arguments)
 
 
+def steled(*arguments: object) -> str:
+    """Like `stele`."""
+    return _output(partial(server.app, exit_on_error=False), arguments)
+
+
 def _output(run: Callable[[list[str]], int | None], arguments: Sequence[object]) -> str:
     code, output, errors = _finish(run, arguments)
     if code:
@@ -175,8 +180,7 @@ class Node:
         return _finish(command_line.run, (*arguments, *self._options))
 
     def steled(self, *arguments: object) -> str:
-        run = partial(server.app, exit_on_error=False)
-        return _output(run, (*arguments, "--config", self.folder / "steled.toml"))
+        return steled(*arguments, "--config", self.folder / "steled.toml")
 
 
 def _reserved_port() -> socket.socket:

@@ -45,8 +45,10 @@ def _play(world: World) -> None:
     for number in range(ROUNDS):
         if is_archived := archiving.is_archived(world.outcome.seed, number):
             archiving.follow(world)
-        for _ in range(STEPS_PER_ROUND):
+        for step in range(STEPS_PER_ROUND):
             _take_one(world, ROUND_STEPS)
+            if is_archived:
+                archiving.after_step(world, step)
         if is_archived:  # The restore must replay a migration. It joins the last step, to keep the draws.
             migrating.migrate(world)
             world.live.past.pop()

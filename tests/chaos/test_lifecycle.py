@@ -3,7 +3,7 @@
 import pytest
 
 from chaos.lifecycle import seeds
-from chaos.lifecycle.archiving import restore_archive
+from chaos.lifecycle.archiving import BETWEEN_STEPS, restore_archive
 from chaos.lifecycle.operations import OPERATIONS
 from chaos.lifecycle.play import ROUND_STEPS
 from tests.required import lacking
@@ -25,7 +25,7 @@ def test_the_features_hold_together():
     for each in outcomes:
         assert not each.violations, "\n".join([f"seed {each.seed}", *each.lines])
     taken = {name for each in outcomes for name in each.steps}
-    wanted = *ROUND_STEPS, *OPERATIONS, restore_archive
+    wanted = *ROUND_STEPS, *OPERATIONS, *BETWEEN_STEPS.values(), restore_archive
     assert taken >= {each.__name__ for each in wanted}, "choose other seeds"
 
 
@@ -47,11 +47,11 @@ def test_it_finds_the_faults_of_version_0_2_0():
 @pytest.mark.timeout(300)
 @pytest.mark.extended
 def test_it_finds_the_faults_of_version_0_3_0():
-    (outcome,) = played([0], commit="23afcceb")
-    assert outcome.violations.keys() == {
+    outcomes = played([0, 1], commit="23afcceb")
+    assert {kind for each in outcomes for kind in each.violations} == {
         "expiry waits until it is resumed",
         "a hold outlasts a restore",
         "a referenced key is given only once",
         "a successful revert undoes all its blocks",
         "a successful revert restores the files",
-    }, "\n".join(outcome.lines)
+    }, "\n".join(line for each in outcomes for line in each.lines)

@@ -27,6 +27,7 @@ def test_documents_files_and_contexts_survive_faults(tmp_path):
     assert verdict["judged"][Files.name] > 0
     assert verdict["judged"][Keeping.name] > 0
     assert verdict["judged"]["restored blocks"] > 0
+    assert verdict["judged"]["killed rehearsals"] > 0
 
 
 @pytest.mark.timeout(600)
