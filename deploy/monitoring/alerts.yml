@@ -79,7 +79,7 @@ groups:
           action: "Start the timer or CronJob of stele period rotate, and read its log"
       # The chart's CronJobs are in the namespace of a cluster, and begin with the name of its release.
       - record: stele:cronjobs
-        expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|checkpoints|rehearsal|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
+        expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|checkpoints|rehearsal|whole|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
       - alert: SteleJobFailed
         expr: (kube_cronjob_status_last_schedule_time and on (namespace, cronjob) stele:cronjobs) > (kube_cronjob_status_last_successful_time or kube_cronjob_created) unless kube_cronjob_status_active > 0
         for: 15m
@@ -210,18 +210,26 @@ groups:
           action: "Start stele-archive or the archiver's pod, and read its log. If you removed it on purpose, run stele backup unfollow"
       - alert: SteleRehearsalOverdue
         # A rehearsal needs no cluster, so its unit reports through node_exporter. The range covers a lost host.
-        expr: time() - (max by (instance) (max_over_time(stele_rehearsal_passed_timestamp_seconds[14d]) or max_over_time(stele_rehearsal_first_run_timestamp_seconds[14d])) or max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) and stele:cronjobs{cronjob=~".+-rehearsal", cronjob!~".+-rotate-.+"}) > 7 * 86400
+        expr: time() - (max by (instance) (max_over_time(stele_rehearsal_passed_timestamp_seconds[14d]) or max_over_time(stele_rehearsal_first_run_timestamp_seconds[14d])) or max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) and stele:cronjobs{cronjob=~".+-rehearsal", cronjob!~".+-rotate-.+"}) > 2 * 3600
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "No rehearsal of a restore has passed on {{ $labels.instance }}{{ $labels.cronjob }} for a week"
+          summary: "No rehearsal of a restore has passed on {{ $labels.instance }}{{ $labels.cronjob }} for two hours"
           action: "Start the timer or CronJob, and read its log (docs/runbooks/rehearsal.md)"
-      - alert: SteleRehearsalFailed
-        expr: max by (instance) (node_systemd_unit_state{name="stele-rehearsal.service", state="failed"}) == 1
+      - alert: SteleWholeCheckOverdue
+        expr: time() - (max by (instance) (max_over_time(stele_rehearsal_whole_passed_timestamp_seconds[30d]) or max_over_time(stele_rehearsal_whole_first_run_timestamp_seconds[30d])) or max by (namespace, cronjob) (kube_cronjob_status_last_successful_time or kube_cronjob_created) and stele:cronjobs{cronjob=~".+-whole", cronjob!~".+-rotate-.+"}) > 14 * 86400
+        for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The last rehearsal of a restore has failed on {{ $labels.instance }}"
-          action: "Read journalctl -u stele-rehearsal. Exit code 1 means damaged or forged data (docs/runbooks/rehearsal.md)"
+          summary: "No whole check of the backups has passed on {{ $labels.instance }}{{ $labels.cronjob }} for two weeks"
+          action: "Start the timer or CronJob, and read its log (docs/runbooks/rehearsal.md)"
+      - alert: SteleRehearsalFailed
+        # The range outlasts the next run, during which the unit does not count as failed.
+        expr: max by (instance) (max_over_time(node_systemd_unit_state{name=~"stele-(rehearsal|whole-check).service", state="failed"}[1h])) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "A rehearsal or whole check has failed on {{ $labels.instance }}"
+          action: "Read journalctl -u stele-rehearsal -u stele-whole-check. Exit code 1 means damaged or forged data (docs/runbooks/rehearsal.md)"
       - alert: SteleCheckpointsNotSaved
         # The gauge is 0 in a cluster that saves none, and after a restart, so its past counts too.
         expr: time() - (max by (job) (max_over_time(stele_job_success_timestamp_seconds{kind="checkpoints"}[7d])) > 0) > 3 * 3600

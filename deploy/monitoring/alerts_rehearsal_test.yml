@@ -9,24 +9,24 @@ tests:
       - {series: 'stele_rehearsal_passed_timestamp_seconds{instance="stopped"}', values: "0x40"}
       - {series: 'stele_rehearsal_first_run_timestamp_seconds{instance="never"}', values: "0x40"}
       - {series: 'stele_rehearsal_first_run_timestamp_seconds{instance="late"}', values: "0x19 stale"}
-      - {series: 'stele_rehearsal_passed_timestamp_seconds{instance="late"}', values: "_x20 432000x20"}
+      - {series: 'stele_rehearsal_passed_timestamp_seconds{instance="late"}', values: "_x20 432000+21600x20"}
       - {series: 'stele_rehearsal_passed_timestamp_seconds{instance="lost"}', values: "0 stale"}
     alert_rule_test:
-      - {alertname: SteleRehearsalOverdue, eval_time: 7d, exp_alerts: []}
+      - {alertname: SteleRehearsalOverdue, eval_time: 1h, exp_alerts: []}
       - alertname: SteleRehearsalOverdue
         eval_time: 7d12h
         exp_alerts:
           - exp_labels: {severity: warning, instance: stopped}
             exp_annotations:
-              summary: "No rehearsal of a restore has passed on stopped for a week"
+              summary: "No rehearsal of a restore has passed on stopped for two hours"
               action: &overdue "Start the timer or CronJob, and read its log (docs/runbooks/rehearsal.md)"
           - exp_labels: {severity: warning, instance: never}
             exp_annotations:
-              summary: "No rehearsal of a restore has passed on never for a week"
+              summary: "No rehearsal of a restore has passed on never for two hours"
               action: *overdue
           - exp_labels: {severity: warning, instance: lost}
             exp_annotations:
-              summary: "No rehearsal of a restore has passed on lost for a week"
+              summary: "No rehearsal of a restore has passed on lost for two hours"
               action: *overdue
   - name: a CronJob never succeeds, is suspended, works, rotates a series, or belongs to another product
     interval: 6h
@@ -50,17 +50,17 @@ tests:
             exp_annotations:
               summary: "The last job of never-rehearsal has failed"
               action: "Read the log of its pod, and run the job again"
-      - {alertname: SteleRehearsalOverdue, eval_time: 7d, exp_alerts: []}
+      - {alertname: SteleRehearsalOverdue, eval_time: 1h, exp_alerts: []}
       - alertname: SteleRehearsalOverdue
         eval_time: 7d12h
         exp_alerts:
           - exp_labels: {severity: warning, namespace: a, cronjob: never-rehearsal}
             exp_annotations:
-              summary: "No rehearsal of a restore has passed on never-rehearsal for a week"
+              summary: "No rehearsal of a restore has passed on never-rehearsal for two hours"
               action: *overdue
           - exp_labels: {severity: warning, namespace: a, cronjob: suspended-rehearsal}
             exp_annotations:
-              summary: "No rehearsal of a restore has passed on suspended-rehearsal for a week"
+              summary: "No rehearsal of a restore has passed on suspended-rehearsal for two hours"
               action: *overdue
   - name: a unit fails before it can write its metric, and is repaired
     interval: 6h
@@ -74,6 +74,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, instance: w1}
             exp_annotations:
-              summary: "The last rehearsal of a restore has failed on w1"
-              action: "Read journalctl -u stele-rehearsal. Exit code 1 means damaged or forged data (docs/runbooks/rehearsal.md)"
+              summary: "A rehearsal or whole check has failed on w1"
+              action: "Read journalctl -u stele-rehearsal -u stele-whole-check. Exit code 1 means damaged or forged data (docs/runbooks/rehearsal.md)"
       - {alertname: SteleRehearsalFailed, eval_time: 1d, exp_alerts: []}
+  - name: a whole check passes every week, or has stopped
+    interval: 6h
+    input_series:
+      - {series: 'stele_rehearsal_whole_passed_timestamp_seconds{instance="well"}', values: "0x27 604800x27 1209600x27"}
+      - {series: 'stele_rehearsal_whole_first_run_timestamp_seconds{instance="never"}', values: "0x80"}
+      - {series: 'up{job="stele/a/bank"}', values: "1x80"}
+      - {series: 'kube_cronjob_created{namespace="a", cronjob="bank-whole"}', values: "0x80"}
+    alert_rule_test:
+      - {alertname: SteleWholeCheckOverdue, eval_time: 14d, exp_alerts: []}
+      - alertname: SteleWholeCheckOverdue
+        eval_time: 14d12h
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: never}
+            exp_annotations:
+              summary: "No whole check of the backups has passed on never for two weeks"
+              action: *overdue
+          - exp_labels: {severity: warning, namespace: a, cronjob: bank-whole}
+            exp_annotations:
+              summary: "No whole check of the backups has passed on bank-whole for two weeks"
+              action: *overdue

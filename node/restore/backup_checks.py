@@ -89,7 +89,7 @@ class BackupChecks:
             reasons = [each.what for each in report.data.findings]
             reasons += [f"{each.ledger}: {each.note}" for each in report.journals if each.result == "failed"]
             report = reports[-1]
-            report.warnings += [f"could not continue the kept copy: {each}" for each in reasons[:1]]
+            report.warnings += [f"the replay onto the kept copy has failed: {each}" for each in reasons[:1]]
             if report.passed and report.backup is not None:
                 source = source._replace(backup=report.backup)
         if report.passed:

@@ -46,7 +46,7 @@ RECEIVER = (
     "receivers.audit.keySecret=keys",
 )
 CHECKPOINTS = ("checkpoints.enabled=true", "checkpoints.claim=evidence")
-REHEARSAL = ("rehearsal.enabled=true", "rehearsal.claim=passed")
+REHEARSAL = ("rehearsal.enabled=true", "rehearsal.claim=passed", "archive.enabled=true")
 ROTATION = (
     "rotations.audit.args={audit,--keep-days,400,--export-to,/exports}",
     "rotations.audit.tokenSecret=rotator",
@@ -319,7 +319,7 @@ def test_the_alerts_find_the_cluster_of_each_job(helm):
     (owner,) = re.findall(r'"stele/\$1", "owner", "([^"]+)"', alerts)
     jobs = [re.sub(owner, r"stele/\1", f"default/{name}") for kind, name in found if kind == "CronJob"]
     (endpoint,) = found["ServiceMonitor", "bank"]["spec"]["endpoints"]
-    assert jobs == [endpoint["relabelings"][-1]["replacement"]] * 4
+    assert jobs == [endpoint["relabelings"][-1]["replacement"]] * 5
 
 
 def test_a_rotation_runs_every_hour_and_keeps_its_exports(helm):
@@ -356,11 +356,11 @@ def test_checkpoints_go_to_a_volume_or_a_bucket_and_never_into_the_pod(helm):
             render(helm, CHECKPOINTS[0], *wrong)
 
 
-def rehearsal_pod(objects):
-    return objects["CronJob", "bank-rehearsal"]["spec"]["jobTemplate"]["spec"]["template"]
+def rehearsal_pod(objects, job="rehearsal"):
+    return objects["CronJob", f"bank-{job}"]["spec"]["jobTemplate"]["spec"]["template"]
 
 
-def test_a_rehearsal_keeps_its_file_on_a_claim_and_its_plaintext_on_the_disk_of_the_pod(helm):
+def test_a_rehearsal_keeps_its_file_and_its_copy_on_a_claim(helm):
     settings = (*REHEARSAL, "backup.credentialsSecret=store", "rehearsal.args={--identity,/run/rehearsal/id}")
     objects = render(helm, *settings)
     pod = rehearsal_pod(objects)
@@ -369,7 +369,10 @@ def test_a_rehearsal_keeps_its_file_on_a_claim_and_its_plaintext_on_the_disk_of_
     given = dict(zip(options[::2], options[1::2], strict=True))
     assert (place, container["envFrom"]) == ("s3://bucket/stele", [{"secretRef": {"name": "store"}}])
     assert volume_of(pod, given["--rehearsals"])["persistentVolumeClaim"] == {"claimName": "passed"}
-    assert volume_of(pod, given["--temp-dir"])["emptyDir"] == {}
+    assert volume_of(pod, given["--keep"])["persistentVolumeClaim"] == {"claimName": "passed"}
+    whole = rehearsal_pod(objects, "whole")
+    *shared, _, scratch, last = whole["spec"]["containers"][0]["args"]
+    assert (shared, last, "ephemeral" in volume_of(whole, scratch)) == (container["args"], "--whole", True)
     for option in ("--policy", "--identity"):
         assert volume_of(pod, given[option])["secret"]["secretName"] == "stele-rehearsal"
     assert not selecting(objects, pod)
@@ -378,6 +381,19 @@ def test_a_rehearsal_keeps_its_file_on_a_claim_and_its_plaintext_on_the_disk_of_
     for without_claim in (REHEARSAL[0], "rehearsal.restoreOn=n1"):
         with pytest.raises(subprocess.CalledProcessError):
             render(helm, without_claim)
+
+
+def test_without_an_archive_only_the_whole_check_runs(helm):
+    assert [name for kind, name in render(helm, *REHEARSAL[:2]) if kind == "CronJob"] == ["bank-whole"]
+
+
+def test_a_job_can_have_its_own_service_account(helm):
+    accounts = "serviceAccountName=all", "rehearsal.serviceAccountName=r", "checkpoints.serviceAccountName=c"
+    objects = render(helm, *REHEARSAL, *CHECKPOINTS, *accounts)
+    pods = [rehearsal_pod(objects, each) for each in ("rehearsal", "whole", "checkpoints")]
+    pods.append(objects["StatefulSet", "bank-n1"]["spec"]["template"])
+    assert [each["spec"]["serviceAccountName"] for each in pods] == ["r", "r", "c", "all"]
+    assert not warned_of(helm, *REHEARSAL, *CHECKPOINTS, *accounts)
 
 
 @pytest.mark.parametrize(("maintenance", "expected"), [("{n0,n1}", ["bank-n1"]), ("{n0}", [])])

@@ -72,7 +72,8 @@ def test_a_comparison_has_every_metric_that_is_asked_for_before_it_ends(tmp_path
 
 def test_the_unit_of_rehearsals_writes_every_metric_that_is_asked_for():
     name = re.compile(r"\bstele_rehearsal_\w+")
-    unit = (ROOT / "deploy" / "systemd" / "stele-rehearsal.service").read_text()
+    units = [ROOT / f"deploy/systemd/stele-{each}.service" for each in ("rehearsal", "whole-check")]
+    unit = "".join(each.read_text() for each in units)
     assert set(name.findall(" ".join(expressions()))) == set(name.findall(unit))
 
 

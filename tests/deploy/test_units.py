@@ -164,11 +164,11 @@ def test_a_node_its_backups_a_sink_a_source_and_a_gateway_run_as_units(host: Hos
 
 
 def rehearse(host: Host) -> None:
-    """With the commands of the runbook, on the archive and the nightly backup. No run leaves plaintext."""
-    guide = sections("runbooks/rehearsal")["Every day"].replace("s3://bucket/stele", "/var/lib/stele-backups")
+    """With the commands of the runbook, on the archive and the nightly backup. Only the kept copy stays."""
+    guide = sections("runbooks/rehearsal")["Set it up"].replace("s3://bucket/stele", "/var/lib/stele-backups")
     *set_up, start = re.findall(r"^\$ (.+)", guide, re.MULTILINE)
     tools = 'mkdir -p /run/guide; cd /run/guide; ssh() { shift; bash -ec "$*"; }; scp() { cp "${@#w1:}"; }'
-    host.run("systemd-analyze verify stele-rehearsal.{service,timer}")
+    host.run("systemd-analyze verify stele-{rehearsal,whole-check}.{service,timer}")
     host.run("\n".join([tools, "stele policy make books -o accounts.policy", *set_up]))
     metric = "setpriv --reuid nobody --regid nogroup --clear-groups cat /var/lib/stele-metrics/rehearsal.prom"
     cache = "/var/cache/stele-rehearsal"
@@ -179,19 +179,24 @@ def rehearse(host: Host) -> None:
 
     host.run("mv /run/guide/aside /etc/stele/rehearsal.policy")
     host.run(f"{tools}; {start}")
-    assert re.fullmatch(r"stele_rehearsal_passed_timestamp_seconds \d+", passed := host.run(metric))
-    host.run("test -s /var/lib/stele-rehearsal/rehearsals; systemctl stop stele-rehearsal.timer")
+    assert re.fullmatch(r"stele_rehearsal_passed_timestamp_seconds \d+", host.run(metric))
+    host.run(
+        "test -s /var/lib/stele-rehearsal/rehearsals; systemctl stop stele-{rehearsal,whole-check}.timer"
+    )
+    host.run("systemctl start stele-whole-check")
+    metric = metric.replace("rehearsal.prom", "whole-check.prom")
+    assert re.fullmatch(r"stele_rehearsal_whole_passed_timestamp_seconds \d+", passed := host.run(metric))
 
     # A stand-in for a long check, so that the kill cannot come too late.
     slow = rf'[Service]\nExecStart=\nExecStart=/bin/sh -c "mkdir {cache}/stele-check-backup-new; sleep 600"'
-    unit = "/etc/systemd/system/stele-rehearsal.service.d"
+    unit = "/etc/systemd/system/stele-whole-check.service.d"
     host.run(f"mkdir {unit}; printf '{slow}' > {unit}/slow.conf; systemctl daemon-reload")
     host.run(f"install -d -o stele {cache}/stele-check-backup-power-cut")
-    host.run("systemctl start --no-block stele-rehearsal")
-    eventually(lambda: host.run(f"ls {cache}") == "stele-check-backup-new", "the leftover is deleted")
-    host.run("systemctl kill -s KILL stele-rehearsal")
-    eventually(lambda: host.ask("systemctl is-failed stele-rehearsal").returncode == 0, "the unit fails")
-    assert (host.run(f"ls {cache}"), host.run(metric)) == ("", passed)
+    host.run("systemctl start --no-block stele-whole-check")
+    eventually(lambda: host.run(f"ls {cache}") == "kept\nstele-check-backup-new", "the leftover goes")
+    host.run("systemctl kill -s KILL stele-whole-check")
+    eventually(lambda: host.ask("systemctl is-failed stele-whole-check").returncode == 0, "the unit fails")
+    assert (host.run(f"ls {cache}"), host.run(metric)) == ("kept", passed)
 
 
 def archive(host: Host) -> None:

@@ -21,7 +21,7 @@ def test_a_drill_uses_the_rehearsal_and_leaves_production_alone(hosts: Hosts) ->
         lambda: "stored the base" in hosts.run("ssh n0 'cat $HOST/stele-archive.log'"), "a base is stored"
     )
     # These hosts have no timers. deploy/test_units.py runs the unit itself.
-    hosts.follow(re.sub(r".*systemctl.*\n", "", parts["Every day"]))
+    hosts.follow(re.sub(r".*systemctl.*\n", "", parts["Set it up"]))
     unit = (ROOT / "deploy/systemd/stele-rehearsal.service").read_text().replace("\\\n", "")
     (command,) = re.findall("^ExecStart=/usr/local/bin/(.+)", unit, re.MULTILINE)
     command = command.replace("/var/cache/stele-rehearsal", "/var/lib/stele-rehearsal")

@@ -11,22 +11,24 @@ tolerations:
 serviceAccountName:
 storage: {size, className}
 resources: &resources {requests, limits, claims}
-backup: {enabled, schedule, place, tokenSecret, recipients, credentialsSecret}
+backup: {enabled, schedule, place, tokenSecret, recipients, credentialsSecret, serviceAccountName}
 archive: {enabled, resources: *resources}
 rehearsal:
-  {enabled, schedule, claim, policySecret, credentialsSecret, args, restoreOn, timeoutSeconds, resources: *resources}
-checkpoints: {enabled, schedule, place, claim, tokenSecret, credentialsSecret, timeoutSeconds, resources: *resources}
+  {enabled, schedule, claim, policySecret, credentialsSecret, serviceAccountName, args, restoreOn,
+   wholeSchedule, scratchClassName, timeoutSeconds, resources: *resources}
+checkpoints: {enabled, schedule, place, claim, tokenSecret, credentialsSecret, serviceAccountName, timeoutSeconds, resources: *resources}
 monitoring: {enabled, tokenSecret}
 sinks:
-  "*": {args, tokenSecret, credentialsSecret, image, resources: *resources}
+  "*": {args, tokenSecret, credentialsSecret, serviceAccountName, image, resources: *resources}
 sources:
   "*":
     args:
     tokenSecret:
     credentialsSecret:
+    serviceAccountName:
     image:
     resources: *resources
-    compare: {args, tokenSecret, credentialsSecret, schedule, timeoutSeconds, exportClaim, resources: *resources}
+    compare: {args, tokenSecret, credentialsSecret, serviceAccountName, schedule, timeoutSeconds, exportClaim, resources: *resources}
 sinkResources: *resources
 compareResources: *resources
 postgres: {enabled, replicas, image, tlsSecret, keySecret, policyConfigMap, args, resources: *resources}
@@ -34,5 +36,5 @@ receivers:
   "*": {replicas, image, tlsSecret, keySecret, policyConfigMap, args, resources: *resources}
 receiverResources: *resources
 rotations:
-  "*": {args, tokenSecret, credentialsSecret, schedule, timeoutSeconds, exportClaim, image, resources: *resources}
+  "*": {args, tokenSecret, credentialsSecret, serviceAccountName, schedule, timeoutSeconds, exportClaim, image, resources: *resources}
 gateway: {enabled, parentRefs, hostname, caConfigMap, ledgers}

@@ -11,7 +11,8 @@ maintenance: []
 
 image: {repository: stele, tag: "", pullPolicy: IfNotPresent}
 
-# As in a pod's spec, for the nodes and the backup job. The service account must exist.
+# As in a pod's spec, for all pods. The service account must exist. Wherever a job takes a credentialsSecret, it also
+# takes a serviceAccountName of its own.
 imagePullSecrets: []
 tolerations: []
 serviceAccountName: ""
@@ -38,12 +39,15 @@ backup:
 # It also takes resources. After you disable the archiver for good, run `stele backup unfollow`.
 archive: {enabled: false}
 
-# `steled check-backup` every day, on backup.place (docs/runbooks/rehearsal.md). The plaintext goes to the ephemeral storage.
-# The job also takes schedule, timeoutSeconds, resources and a credentialsSecret other than that of `backup`.
+# `steled check-backup` on backup.place (docs/runbooks/rehearsal.md): of new segments every ten minutes, and of
+# everything every week. Without archive.enabled, only the latter runs, daily.
+# The jobs also take schedule, wholeSchedule, timeoutSeconds, resources and a credentialsSecret other than that of `backup`.
 rehearsal:
   enabled: false
-  # An existing PersistentVolumeClaim. The job records what has passed in /rehearsals/RELEASE.
+  # An existing PersistentVolumeClaim. It keeps the database in plaintext, and /rehearsals/RELEASE records what has passed.
   claim: ""
+  # The storage class of the whole check's temporary volume, which gets plaintext too. By default storage.className.
+  scratchClassName: ""
   # Has a trust `policy`. Its keys are files in /run/rehearsal.
   policySecret: stele-rehearsal
   # More options, such as [--identity, /run/rehearsal/identity].

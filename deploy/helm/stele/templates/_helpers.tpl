@@ -16,10 +16,14 @@ seccompProfile: {type: RuntimeDefault}
 
 {{- define "stele.pod" -}}
 automountServiceAccountToken: false
-{{- range $name := list "imagePullSecrets" "tolerations" "serviceAccountName" }}
+{{- range $name := list "imagePullSecrets" "tolerations" }}
 {{- with get $.Values $name }}
 {{ $name }}: {{ toJson . }}
 {{- end }}
+{{- end }}
+{{- /* `own` has the values of a job. */}}
+{{- with (.own).serviceAccountName | default .Values.serviceAccountName }}
+serviceAccountName: {{ toJson . }}
 {{- end }}
 {{- end }}
 

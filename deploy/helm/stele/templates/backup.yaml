@@ -10,7 +10,7 @@
 {{- if regexMatch "(?i)AGE-SECRET-KEY-|PRIVATE KEY" (toString $recipients) }}
 {{- fail "backup.recipients has a secret key: give its public key, which age-keygen -y prints" }}
 {{- end }}
-{{- include "stele.pod" . }}
+{{- include "stele.pod" (dict "Values" .Values "own" .Values.backup) }}
 securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
 containers:
   - name: backup

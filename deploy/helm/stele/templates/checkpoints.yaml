@@ -8,7 +8,7 @@
 {{- fail "checkpoints.place must be an object store's URL, because a folder is deleted with the pod: for a volume, give checkpoints.claim" }}
 {{- end }}
 {{- $resources := dict "requests" (dict "cpu" "100m" "memory" "256Mi") "limits" (dict "memory" "1Gi") }}
-{{- $values := merge (pick $given "schedule" "timeoutSeconds" "credentialsSecret") (dict
+{{- $values := merge (pick $given "schedule" "timeoutSeconds" "credentialsSecret" "serviceAccountName") (dict
       "args" (list ($given.place | default (printf "/checkpoints/%s" .Release.Name)))
       "exportClaim" $given.claim
       "tokenSecret" ($given.tokenSecret | default "stele-checkpoints")

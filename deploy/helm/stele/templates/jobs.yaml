@@ -32,7 +32,7 @@ spec:
           labels: {{- $labels | nindent 12 }}
         spec:
           restartPolicy: Never
-          {{- include "stele.pod" $root | nindent 10 }}
+          {{- include "stele.pod" (dict "Values" $root.Values "own" $values) | nindent 10 }}
           securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001}
           containers:
             - name: {{ last .command }}

@@ -22,7 +22,7 @@ spec:
         stele/{{ $kind }}: {{ $name | quote }}
     spec:
       securityContext: {runAsNonRoot: true, runAsUser: 10001, runAsGroup: 10001, fsGroup: 10001, fsGroupChangePolicy: OnRootMismatch}
-      {{- include "stele.pod" $ | nindent 6 }}
+      {{- include "stele.pod" (dict "Values" $.Values "own" $one) | nindent 6 }}
       containers:
         - name: {{ $kind }}
           image: {{ $one.image | default (printf "%s-sinks" (include "stele.image" $)) | quote }}
