@@ -10,7 +10,7 @@ import pytest
 from node.restore.checked_restore import CheckedRestore, Report, read_policies
 from stele.backup import follow, rehearsed, rehearsed_upload
 from stele.backup.archive import Archive
-from stele.backup.chains import newest_of
+from stele.backup.chains import newest_of, read_chains
 from stele.backup.rehearsed import rehearsed_repository, rehearsed_sources
 from stele.backup.repository import Repository
 from stele.backup.restore import restore
@@ -145,6 +145,35 @@ def test_a_base_outlasts_its_successor_by_an_hour_of_the_chain(rehearser):
     hour_us = rehearsed.SUPERSEDED_AFTER_US
     ids = [rehearser.store(each).id for each in (3 * hour_us, 2 * hour_us, hour_us, hour_us - 1, 0)]
     assert (rehearser.ids(), rehearser.warnings) == (ids[2:], [])
+
+
+def test_a_base_of_another_chain_is_not_offered_and_goes_with_its_chain(rehearser):
+    own, source = rehearser.store(), rehearser.source
+    link = msgspec.structs.replace(own.link, chain="20200101T000000Z-00000000")
+    repository = rehearsed_repository(rehearser.archive)
+    other = repository.complete(msgspec.structs.replace(own, link=link))
+    assert [each.backup.id for each in rehearser.found(own, other)] == [own.id]
+    rehearsed.remove_outdated(repository, read_chains(source.archive))
+    assert rehearser.ids() == [own.id]
+
+
+def test_an_incomplete_successor_replaces_no_base(rehearser):
+    hour_us = rehearsed.SUPERSEDED_AFTER_US
+    with patch.object(rehearsed_upload, "remove_outdated"):
+        first = rehearser.store(3 * hour_us)
+        (rehearser.keep / "store/999999.log").touch()
+        second = rehearser.store(2 * hour_us)
+    next(each for each in rehearser.files() if "999999" in each.name).unlink()
+    rehearsed.remove_outdated(rehearsed_repository(rehearser.archive), read_chains(rehearser.archive))
+    assert rehearser.ids() == [first.id, second.id]
+
+
+def test_new_recipients_get_no_file_of_an_earlier_base(rehearser):
+    rehearser.store(earlier_us=1)
+    with patch.object(rehearsed_upload, "_check_recipients"):
+        base = rehearser.store(recipients=[str(pyrage.x25519.Identity.generate().to_public())])
+    paths = [rehearser.place / "archive/rehearsed" / base.path_of(each) for each in base.files]
+    assert {each.read_bytes()[:19] for each in paths} == {b"age-encryption.org/"}
 
 
 def test_a_destination_that_refuses_leaves_one_base_on_the_host(rehearser, tmp_path):
