@@ -75,12 +75,12 @@ def check_backup(
         A file to which a line is appended for each backup or base that passes. With that file, steled restore
         skips the long checks of the same data. Keep it like the policy, outside the destination.
     keep
-        A folder that keeps the checked copy of the archive, in plaintext. The next run replays and checks
-        only new segments; without a usable copy it checks everything, in this folder. Each run stores its
-        result as a base, which a restore with --rehearsals takes.
+        A folder, at first new or empty, that keeps the checked copy of the archive, in plaintext. The next
+        run checks only new segments. Each run stores its result as a base, which a restore with
+        --rehearsals takes. Without an archive, each backup is checked once.
     whole
-        With --keep: check everything, also the copy's newest base, while other runs continue the copy. After
-        a failure, the copy and its bases are no longer trusted.
+        With --keep: check everything, also the copy's newest base, while other runs continue the copy. If
+        fsck or the verifier fails, the copy and its bases are no longer trusted.
     json_output
         Print the report as one line of JSON.
     """
@@ -95,7 +95,7 @@ def check_backup(
             raise CannotCheck(f"--temp-dir: there is no directory {temp_dir}")
         if rehearsals is not None:
             _check_file(rehearsals, place)
-        kept = None if keep is None else _kept(keep, rehearsals, place, backup is not None or without_archive)
+        kept = None if keep is None else _kept(keep, rehearsals, place, backup is not None)
         with ExitStack() as stack:
             parent = temp_dir if kept is None or whole else stack.enter_context(kept.locked())
             folder = stack.enter_context(private_folder(parent, "stele-check-backup-"))
@@ -152,9 +152,11 @@ def _check_file(path: Path, place: str) -> None:
 def _kept(folder: Path, rehearsals: Path | None, place: str, is_partial: bool) -> KeptCopy:
     """Raises CannotCheck and OSError."""
     if rehearsals is None or is_partial:
-        raise CannotCheck("--keep needs --rehearsals, and excludes --backup and --without-archive")
+        raise CannotCheck("--keep needs --rehearsals, and excludes --backup")
     if is_within(folder, place):
         raise CannotCheck(f"--keep: {folder} lies in {place}, where a forger could change it")
+    if "://" not in (local := place.removeprefix("file://")) and is_within(Path(local), str(folder)):
+        raise CannotCheck(f"--keep: {folder} contains the destination {place}")
     return KeptCopy(folder, rehearsals)
 
 
@@ -174,6 +176,7 @@ def _as_json(reports: list[Report]) -> str:
 def _document(report: Report) -> dict[str, object]:
     return {
         "passed": report.passed,
+        "passed_earlier_at": report.passed_at,
         "backup": report.backup and report.backup.id,
         "fsck": report_document(report.data),
         "ledgers": msgspec.to_builtins(report.journals),
@@ -188,6 +191,8 @@ def _as_text(report: Report) -> str:
 
 
 def _verdict(report: Report) -> str:
+    if report.passed_at is not None:
+        return f"passed at {report.passed_at}, so this run has skipped it"
     if report.data.findings:
         return f"FAILED: damaged, {plural(report.data.findings_total, 'finding')}; no signature was checked"
     results = [each.result for each in report.journals]

@@ -79,7 +79,10 @@ class Report:
     is_foreign: bool = False
     """Whether the policies have refused the whole cluster, so that the data was not checked."""
     applied_index: int = 0
-    has_run_fsck: bool = False
+    is_unsound: bool = False
+    """Whether fsck or the verifier has a finding, as opposed to a missing file or an unmet policy."""
+    passed_at: str | None = None
+    """When the same backup has passed, if it was not checked again."""
     is_continued: bool = False
     """Whether the replay began at a kept copy."""
     stored_base: str | None = None
@@ -116,7 +119,7 @@ class Report:
         if self.is_continued:
             yield "continued the kept copy: checked the signatures of new segments, and the roots of journals"
         if self.stored_base is not None:
-            yield f"kept the copy, and stored it as the base {self.stored_base}"
+            yield f"kept the copy. Its base is {self.stored_base}"
         if self.passed and self.replayed_entries is not None and self.complete_us is not None:
             entries = plural(self.replayed_entries, "log record")
             yield f"replayed {entries}: the data is complete up to {format_time(self.complete_us)}"
@@ -252,18 +255,18 @@ class CheckedRestore:
             failures = verdict(self.show) if is_tight or self._is_sound() else {}
         for each in self.report.journals:
             if each.ledger in failures:
+                self.report.is_unsound = True
                 each.unsigned_blocks += each.signed_blocks
                 each.result, each.note = "failed", failures[each.ledger]
                 each.signed_blocks, each.signed_until = 0, None
 
     def _is_sound(self) -> bool:
         """Run fsck. After damage, no journal counts as verified."""
-        self.report.has_run_fsck = True
         self.report.data = data = fsck.check(self.folder, self.show, fault_of_log)
         if any(each.where == STORE_FORMAT_PLACE for each in data.findings):
             raise FormatUnknown(f"cannot read the backup: {data.findings[0].what}")
         if data.findings:
-            self.report.journals = []
+            self.report.journals, self.report.is_unsound = [], True
         return not data.findings
 
     def _check_room(self, needed_bytes: int) -> None:

@@ -21,7 +21,7 @@ from node.restore.rehearsals import Rehearsal
 from node.upkeep.recovery import NotRecovered, check_recoverable, unproved_recoveries
 from node.upkeep.restored import RESTORE_RECORD
 from stele.backup.chains import Source
-from stele.backup.rehearsed import rehearsed_sources
+from stele.backup.rehearsed import reading_local, rehearsed_sources
 from stele.common.files import sync_directory, write_private
 from stele.encryption import Identities
 from stele.format.times import format_time
@@ -86,10 +86,11 @@ class Installation:
         check_policies_early(source, self.policies)
         if not self.reset_log_key:
             check_log_key_early(self.settings, source, self.policies)
-        plan = self._plan()
-        self.say([*plan.lines()])
-        with private_folder(work, "data-") as folder, show_progress() as show:
-            lines, store = self._checked(plan.source, folder, later, show), folder / directory.STORE
+        with reading_local(self.kept), private_folder(work, "data-") as folder:
+            plan = self._plan()
+            self.say([*plan.lines()])
+            with show_progress() as show:
+                lines, store = self._checked(plan.source, folder, later, show), folder / directory.STORE
             write_private(store / RESTORE_RECORD, msgspec.json.encode(_Record(request, lines)))
             directory.sync_tree(store)
             store.rename(data_dir / directory.STORE)

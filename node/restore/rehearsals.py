@@ -15,6 +15,7 @@ from typing import BinaryIO
 
 import msgspec
 
+from stele.backup.rehearsed import locking
 from stele.backup.repository import Backup
 from stele.common.files import write_whole
 
@@ -69,13 +70,11 @@ def withdraw_bases(path: Path) -> None:
 @contextmanager
 def appending(path: Path) -> Iterator[BinaryIO]:
     """Open or create the file. Writers lock its folder, because they may replace it. Raises OSError."""
-    folder = os.open(path.resolve().parent, os.O_RDONLY)
-    try:
-        fcntl.flock(folder, fcntl.LOCK_EX)
-        with open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o644), "r+b", buffering=0) as file:
-            yield file
-    finally:
-        os.close(folder)
+    with (
+        locking(path.resolve().parent, fcntl.LOCK_EX),
+        open(os.open(path, os.O_RDWR | os.O_APPEND | os.O_CREAT, 0o644), "r+b", buffering=0) as file,
+    ):
+        yield file
 
 
 def _replace(path: Path, lines: list[bytes]) -> None:

@@ -181,9 +181,9 @@ def test_a_failed_whole_check_ends_the_trust_even_during_a_run(host, tmp_path):
     assert not other.bases()
     with patch.object(backup_checks, "record", after_whole_check):
         assert host.run() == (2, False)
-    assert (host.bases(), host.copy.exists()) == ([], False)
+    assert (host.bases(), keys_in(host.copy)) == ([], KEYS)
     assert other.run() == (1, True)
-    assert (other.bases(), other.copy.exists()) == ([], False)
+    assert (other.bases(), keys_in(other.copy)) == ([], ["first"])
 
 
 @extended
@@ -239,16 +239,15 @@ def test_the_files_that_a_kill_leaves_are_continued(host, tmp_path, step):
     assert killed.copy.exists() == (step != "old copy moved")
     assert killed.run() == (0, False)
     assert keys_in(killed.copy) == KEYS
-    assert {each.name for each in killed.keep.iterdir()} <= {"checked-copy", "lock", "base"}
+    assert {each.name for each in killed.keep.iterdir()} <= {"checked-copy", "lock", "base", "kept-by-steled"}
 
 
 @extended
-@pytest.mark.parametrize("change", ["chain", "version", "applied_index", "garbage", "table file"])
+@pytest.mark.parametrize("change", ["version", "garbage", "table file"])
 def test_an_unusable_copy_is_replaced_by_a_whole_check(host, change):
     path = host.copy / "state.json"
-    other = {"chain": "20200101T000000Z-00000000", "version": "AAAA", "applied_index": 1 << 40}
-    if change in other:
-        path.write_text(json.dumps(json.loads(path.read_text()) | {change: other[change]}))
+    if change == "version":
+        path.write_text(json.dumps(json.loads(path.read_text()) | {"version": "AAAA"}))
     elif change == "garbage":
         path.write_bytes(b"{")
     else:
@@ -265,7 +264,7 @@ def test_a_copy_must_meet_the_policy_of_each_run(host, site):
 
 
 def test_unusable_options_are_refused(host):
-    assert host.run("--without-archive")[0] == 2
+    assert host.run("--backup", "any")[0] == 2
     assert steled("check-backup", host.place, "--policy", host.site.policy, "--keep", host.keep).code == 2
     host.keep = host.place / "keep"
     assert (host.run()[0], host.keep.exists()) == (2, False)

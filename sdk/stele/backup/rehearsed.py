@@ -7,7 +7,10 @@ They are a shortcut: the archiver's bases alone decide which times can be restor
 
 from __future__ import annotations
 
-from collections.abc import Callable, Set
+import fcntl
+import os
+from collections.abc import Callable, Iterator, Set
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 
 from stele.backup.archive import Archive
@@ -28,6 +31,24 @@ def rehearsed_repository(archive: Archive, *, create: bool = False) -> Repositor
     """Raises RepositoryFailed."""
     place = f"{archive.place.rstrip('/')}/archive/rehearsed"
     return Repository(place, create=create, missing_ok=True, is_patient=archive.bases.is_patient)
+
+
+@contextmanager
+def locking(folder: Path, operation: int) -> Iterator[None]:
+    """Raises OSError."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        fcntl.flock(descriptor, operation)
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def reading_local(keep: Path | None) -> AbstractContextManager[None]:
+    """Keep rehearsals from deleting the bases in their directory `keep`."""
+    if keep is None or not os.access(keep / LOCAL_FOLDER, os.R_OK):
+        return nullcontext()
+    return locking(keep / LOCAL_FOLDER, fcntl.LOCK_SH)
 
 
 def bases_in(repository: Repository) -> list[Base]:
@@ -56,7 +77,7 @@ def rehearsed_sources(
             named = [repository.outline(each) for each in repository.manifests().values() if each.id in ids]
             found += [
                 source._replace(repository=repository, backup=each)
-                for each in named
+                for each in reversed(named)
                 if each and each.link and _leads_to(archive, Base(each, each.link), source)
                 if repository.lists_files(each)
             ]

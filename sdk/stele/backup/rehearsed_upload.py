@@ -6,6 +6,7 @@ the rehearsal's own directory, and the recipients from its operator.
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import secrets
 from collections.abc import Callable
@@ -22,13 +23,15 @@ from stele.backup.archive import Archive
 from stele.backup.chains import Chain, Source, read_chains
 from stele.backup.manifests import ENCRYPTED_FORMAT, FILES_FOLDER, FORMAT, Backup, BackupFile, Ciphertext
 from stele.backup.recipients import recipients_of_chain
-from stele.backup.rehearsed import LOCAL_FOLDER, rehearsed_repository, remove_outdated
+from stele.backup.rehearsed import LOCAL_FOLDER, locking, rehearsed_repository, remove_outdated
 from stele.backup.repository import BackupInvalid, Repository, RepositoryFailed, id_at, is_database_file
 from stele.common.files import replacing
 from stele.common.object_store import patiently
 from stele.encryption import Identities, Recipients
 from stele.encryption.streams import Writable, encrypting
 
+UPLOAD_ANEW = "upload-anew"
+"""A file in a rehearsal's directory. It says that stored files may be damaged, so none is used again."""
 _PIECE_SIZE_BYTES = 1 << 20
 
 
@@ -42,19 +45,25 @@ def store_rehearsed(
     recipients: Recipients,
     identities: Identities,
     warn: Callable[[str], None],
+    on_stored: Callable[[Backup], None] = lambda _: None,
 ) -> Backup:
     """Store a closed database that has passed, in the destination or else in the directory `keep`.
 
     The database has the chain of `source` up to `applied_index` and `complete_us`. The caller must keep other
     rehearsals out of `keep`. Raises RepositoryFailed and OSError if `keep` cannot be written.
+    `on_stored` runs before any earlier base is deleted.
     """
     if (archive := source.archive) is None:
         raise TypeError(f"{source.backup.id} is not a base")
-    link = replace(source.base.link, at_us=complete_us)
+    link = replace(source.base.link, at_us=complete_us, continues={})
     identity = (database / "IDENTITY").read_text().strip()
     draft = replace(source.backup, database=identity, applied_index=applied_index, link=link, files=[])
+    draft = replace(draft, recoveries=())  # Like `continues`, nothing has proved them.
     folder = keep / LOCAL_FOLDER
     local = Repository(str(folder), create=True)  # It gets copies: a hard link would prevent an erasure.
+    if (keep / UPLOAD_ANEW).exists():
+        for each in [*folder.glob("*.json"), keep / UPLOAD_ANEW]:
+            each.unlink()
     try:
         _check_recipients(archive, source, recipients, identities)
         repository = rehearsed_repository(archive, create=True)
@@ -62,8 +71,10 @@ def store_rehearsed(
     except (RepositoryFailed, BackupInvalid) as error:
         warn(f"the base stays in {keep}, because it cannot be stored in the destination: {error}")
         backup = _Upload(local, Recipients(), folder / "local.json").run(database, draft)
+        on_stored(backup)
         _keep_only(folder, {backup.manifest_path, *map(backup.path_of, backup.files)})
         return backup
+    on_stored(backup)
     _keep_only(folder, set())
     try:
         remove_outdated(repository, read_chains(archive), link.chain)
@@ -81,10 +92,11 @@ def _check_recipients(archive: Archive, source: Source, given: Recipients, ident
 
 
 def _keep_only(folder: Path, paths: set[str]) -> None:
-    """Delete all other manifests and files of the local repository at once: they may have erased contents."""
-    for each in [*folder.glob("backups/*"), *folder.glob(f"{FILES_FOLDER}/*/*")]:
-        if each.relative_to(folder).as_posix() not in paths:
-            each.unlink()
+    """Delete the rest of the local repository, which may have erased contents, unless it is being read."""
+    with suppress(BlockingIOError), locking(folder, fcntl.LOCK_EX | fcntl.LOCK_NB):
+        for each in [*folder.glob("backups/*"), *folder.glob(f"{FILES_FOLDER}/*/*")]:
+            if each.relative_to(folder).as_posix() not in paths:
+                each.unlink()
 
 
 class _Hashing:
