@@ -81,7 +81,8 @@ groups:
       - record: stele:cronjobs
         expr: count by (namespace, cronjob) (label_replace(label_join(kube_cronjob_created, "owner", "/", "namespace", "cronjob"), "job", "stele/$1", "owner", "(.+?)-(backup|checkpoints|rehearsal|whole|rotate-[^/]+)") and on (job) last_over_time(up{job=~"stele/.+"}[1d]))
       - alert: SteleJobFailed
-        expr: (kube_cronjob_status_last_schedule_time and on (namespace, cronjob) stele:cronjobs) > (kube_cronjob_status_last_successful_time or kube_cronjob_created) unless kube_cronjob_status_active > 0
+        # The range outlasts the next run of a job that starts every ten minutes.
+        expr: (last_over_time((kube_cronjob_status_last_schedule_time unless kube_cronjob_status_active > 0)[12m:30s]) and on (namespace, cronjob) stele:cronjobs) > (kube_cronjob_status_last_successful_time or kube_cronjob_created)
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -387,6 +387,13 @@ def test_without_an_archive_only_the_whole_check_runs(helm):
     assert [name for kind, name in render(helm, *REHEARSAL[:2]) if kind == "CronJob"] == ["bank-whole"]
 
 
+@pytest.mark.parametrize("settings", [REHEARSAL, REHEARSAL[:2]])
+def test_the_schedule_is_that_of_the_whole_check(helm, settings):
+    objects = render(helm, *settings, "rehearsal.schedule=@daily")
+    jobs = {name: each["spec"]["schedule"] for (kind, name), each in objects.items() if kind == "CronJob"}
+    assert [name for name, schedule in jobs.items() if schedule == "@daily"] == ["bank-whole"]
+
+
 def test_a_job_can_have_its_own_service_account(helm):
     accounts = "serviceAccountName=all", "rehearsal.serviceAccountName=r", "checkpoints.serviceAccountName=c"
     objects = render(helm, *REHEARSAL, *CHECKPOINTS, *accounts)

@@ -86,7 +86,7 @@ def test_the_unit_of_rehearsals_writes_every_metric_that_is_asked_for():
         ("check", "config", "--syntax-only", "prometheus.yml"),
         pytest.param(("test", "rules", "alerts_test.yml"), marks=pytest.mark.extended),
         ("test", "rules", "alerts_days_test.yml", "alerts_source_test.yml"),
-        ("test", "rules", "alerts_checkpoints_test.yml", "alerts_rehearsal_test.yml"),
+        ("test", "rules", "alerts_checkpoints_test.yml", "alerts_rehearsal_test.yml", "alerts_jobs_test.yml"),
     ],
     ids=" ".join,
 )

@@ -15,7 +15,7 @@ backup: {enabled, schedule, place, tokenSecret, recipients, credentialsSecret, s
 archive: {enabled, resources: *resources}
 rehearsal:
   {enabled, schedule, claim, policySecret, credentialsSecret, serviceAccountName, args, restoreOn,
-   wholeSchedule, scratchClassName, timeoutSeconds, resources: *resources}
+   scratchClassName, timeoutSeconds, resources: *resources}
 checkpoints: {enabled, schedule, place, claim, tokenSecret, credentialsSecret, serviceAccountName, timeoutSeconds, resources: *resources}
 monitoring: {enabled, tokenSecret}
 sinks:

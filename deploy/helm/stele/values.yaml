@@ -41,7 +41,7 @@ archive: {enabled: false}
 
 # `steled check-backup` on backup.place (docs/runbooks/rehearsal.md): of new segments every ten minutes, and of
 # everything every week. Without archive.enabled, only the latter runs, daily.
-# The jobs also take schedule, wholeSchedule, timeoutSeconds, resources and a credentialsSecret other than that of `backup`.
+# The jobs also take timeoutSeconds, resources and a credentialsSecret of their own. `schedule` is that of the whole check.
 rehearsal:
   enabled: false
   # An existing PersistentVolumeClaim. It keeps the database in plaintext, and /rehearsals/RELEASE records what has passed.

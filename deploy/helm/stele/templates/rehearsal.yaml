@@ -6,9 +6,9 @@
 {{- if $given.enabled }}
 {{- $hasArchive := (.Values.archive).enabled }}
 {{- /* The alerts find the CronJobs by these names. */}}
-{{- $schedules := dict "whole" ($given.wholeSchedule | default (empty $hasArchive | ternary "47 4 * * *" "47 4 * * 0")) }}
+{{- $schedules := dict "whole" ($given.schedule | default (empty $hasArchive | ternary "47 4 * * *" "47 4 * * 0")) }}
 {{- if $hasArchive }}
-{{- $_ := set $schedules "rehearsal" ($given.schedule | default "7-59/10 * * * *") }}
+{{- $_ := set $schedules "rehearsal" "7-59/10 * * * *" }}
 {{- end }}
 {{- range $job, $schedule := $schedules }}
 {{- with $ }}
