@@ -20,7 +20,7 @@ _FORMS = {
     Path: re.compile(r".+", re.DOTALL),
 }
 
-_PATHS_AS_TEXT = {"csv", "file", "identity", "list_file", "output", "path", "paths", "what"}
+_PATHS_AS_TEXT = {"csv", "file", "identity", "list_file", "output", "path", "paths", "receipt", "what"}
 """Parameters that take a local path although their type is str, as when "-" means a standard stream."""
 
 
