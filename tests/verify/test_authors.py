@@ -6,7 +6,14 @@ from msgspec.structs import replace
 
 from stele.rules.system import CONTEXTS_TABLE
 from stele.verify import shape
-from stele.verify.authors import AuthorProof, ContextProof, check_context, proved_principal
+from stele.verify.authors import (
+    AuthorProof,
+    ContextProof,
+    ShownContext,
+    check_context,
+    check_context_leaf,
+    proved_principal,
+)
 from stele.verify.errors import InvalidProof, Malformed, Mismatch
 from tests.vectors.exports.draft import CARS, Draft
 
@@ -44,3 +51,11 @@ def test_only_the_recorded_context_is_proved():
 def test_a_document_of_another_table_is_not_a_context():
     with pytest.raises(Malformed, match="no proof"):
         check_context(*proved(CARS), CONTEXT)
+
+
+def test_a_document_of_the_block_does_not_pass_for_its_context():
+    draft = Draft().block("tx")
+    block = draft.add(draft.blocks[-1]["header"]["tx"], CONTEXT, CARS).lines()[-1]
+    leaf = msgspec.convert(block["revisions"][0]["leaf"], shape.Leaf)
+    with pytest.raises(Malformed):
+        check_context_leaf(msgspec.convert(block["header"], shape.Header), ShownContext(leaf, 0, ""))
