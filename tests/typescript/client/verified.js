@@ -125,8 +125,12 @@ for (const [way, send] of Object.entries({ "with its proof": fetch, "by a read":
 
   test(`an older response for equal content is refused ${way}, unless the call is a repeat`, async () => {
     let old;
-    const replaying = async (url, init) =>
-      isWrite(url, init) ? (old ??= await send(url, init)).clone() : send(url, init);
+    const replaying = async (url, init) => {
+      if (!isWrite(url, init)) return send(url, init);
+      // A clone would share the stream of the first response, which ends with its request.
+      old ??= await (await send(url, init)).json();
+      return Response.json(old);
+    };
     const [ledger] = through(replaying);
     const once = { verify, idempotencyKey: `once-${send.name}` };
     const first = await ledger.put("t", "replayed", { n: 1 }, once);
