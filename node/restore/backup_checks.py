@@ -20,6 +20,7 @@ from stele.backup.chains import Source, choose, newest_of
 from stele.backup.rehearsed import reading_local, rehearsed_sources
 from stele.backup.rehearsed_upload import UPLOAD_ANEW, store_rehearsed
 from stele.backup.repository import Backup, BackupArchived, BackupInvalid, Repository
+from stele.common.files import write_whole
 from stele.encryption import Identities, Recipients
 from stele.verify.policy import TrustPolicy
 from storage.check.findings import Progress
@@ -121,7 +122,7 @@ class BackupChecks:
         failed.unlink(missing_ok=True)
         reports = self.whole(None)
         if not reports[-1].passed:
-            failed.write_text(data)
+            write_whole(failed, data.encode())
         return reports
 
     def _keep(self, kept: KeptCopy, source: Source, report: Report, recipients: Recipients) -> None:

@@ -28,6 +28,7 @@ TO_STELE = {
 
 MOVE_FILES = {
     "node/restore/installation.py": "a store",
+    "node/restore/kept_copy.py": "a checked store, and the mark that distrusts it",
     "node/local/preparing.py": "the identity of a finished folder",
     "node/trust/keys/own_keys.py": "the next key, and the former one",
     "sdk/stele/audit/journal_copy.py": "received blocks that become evidence",
