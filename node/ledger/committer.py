@@ -600,7 +600,7 @@ class Committer:
         self._wake_next_load()
 
     def _seals(self, group: list[_Pending]) -> list[bytes]:
-        """The seals that end a group's entry. Nobody waits for their outcomes."""
+        """The seals that end a group's entry. Their outcomes are not awaited."""
         ledgers = [item.sealed_ledger for item in group if item.sealed_ledger]
         if not ledgers or sum(item.documents for item in group) > _SEALED_AMONG_MAX * len(ledgers):
             return []

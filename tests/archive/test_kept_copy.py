@@ -1,4 +1,4 @@
-"""A rehearsal with --keep replays only what is new, and stores its result as a base."""
+"""A rehearsal with --keep replays only new segments, and stores its result as a base."""
 
 import json
 import os

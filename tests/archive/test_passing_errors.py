@@ -72,7 +72,7 @@ def bucket(tmp_path, monkeypatch):
 
 
 def uploads(bucket):
-    """How often each of the database's tables was uploaded, under whatever name."""
+    """How often each of the database's tables was uploaded, under any name."""
     paths = [path for method, path in bucket.requests.elements() if method == "PUT" and ".sst" in path]
     assert paths
     return Counter(path.partition(".sst")[0] for path in paths)

@@ -1,7 +1,7 @@
 """Proofs in the responses to writes (`proof=true`), for all routes that write documents.
 
-Whatever can refuse the request is checked before the commit. After it, a failure only leaves out the proofs,
-and the client reads them: a committed write is never reported as refused.
+Permissions and parameters are checked before the commit. After the commit, a failure only leaves out the
+proofs, and the client reads them. A committed write is therefore never reported as refused.
 """
 
 from __future__ import annotations

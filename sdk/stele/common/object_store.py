@@ -125,7 +125,7 @@ def check_reachable(store: ObjectStore, path: str) -> None:
 
 
 def is_passing(error: BaseException | None) -> bool:
-    """Whether the same request may succeed later, although nobody corrects anything."""
+    """Whether an error is temporary, so that a retry of the same request may succeed."""
     return _PASSING.search(str(error)) is not None
 
 
