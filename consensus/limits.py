@@ -116,6 +116,9 @@ SNAPSHOT_CHUNK_SIZE_BYTES = 256 << 10
 SNAPSHOT_CHUNKS_IN_FLIGHT_MAX = 16
 """Chunks sent to one follower and not yet answered."""
 
+SNAPSHOT_URGENT_WINDOWS = 4
+"""A recovery's joiner gets this many times as much, so it syncs less often. The leader pauses for longer."""
+
 SNAPSHOT_CHECKED_BYTES_S_MIN = 16 << 20
 """A follower reports no progress while it hashes a received snapshot, so it gets the time for this rate."""
 

@@ -70,7 +70,7 @@ class SnapshotIntake:
         if self._job is not None and not message.data:
             digest, kept = self._last
             return kept if digest == message.snapshot.digest else NOTHING
-        if len(self._waiting) < limits.SNAPSHOT_CHUNKS_IN_FLIGHT_MAX:
+        if len(self._waiting) < limits.SNAPSHOT_URGENT_WINDOWS * limits.SNAPSHOT_CHUNKS_IN_FLIGHT_MAX:
             self._waiting.append((sender_id, message))
         return None
 

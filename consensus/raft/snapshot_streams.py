@@ -121,6 +121,8 @@ class SnapshotStreams:
             return False
         in_flight_size_bytes = stream.next_offset - stream.acknowledged
         window_size_bytes = limits.SNAPSHOT_CHUNKS_IN_FLIGHT_MAX * limits.SNAPSHOT_CHUNK_SIZE_BYTES
+        if not stream.is_paced:
+            window_size_bytes *= limits.SNAPSHOT_URGENT_WINDOWS
         return (
             stream.next_offset < snapshot.size_bytes
             and in_flight_size_bytes < window_size_bytes

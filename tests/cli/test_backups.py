@@ -10,6 +10,7 @@ import resource
 import shutil
 import subprocess
 import sys
+import threading
 import time
 import uuid
 import warnings
@@ -24,6 +25,7 @@ from obstore.store import MemoryStore
 
 from stele.backup.create import Copying
 from stele.backup.repository import Backup, BackupFile, Repository, RepositoryFailed
+from stele.backup.restore import restore
 from stele.client import Client
 from stele.client.admin.database_copy import DatabaseCopy
 from stele.wire.cluster import DatabaseFile
@@ -285,6 +287,26 @@ def test_a_recovered_cluster_replaces_the_former_one_also_with_less(stele: Stele
     listed = stele("backup", "list", backups, "-o", "json")
     assert (listed.json[-1]["id"], listed.err) == (recovered.id, "")
     assert repository.get(None).id == recovered.id
+
+
+def test_files_are_restored_together_and_a_failure_stops_the_others(backups, tmp_path, monkeypatch) -> None:
+    repository, begun, ended = Repository(str(backups)), threading.Event(), []
+    newest = repository.get(None)
+
+    def read(backup, file):
+        if file == newest.files[0]:
+            assert begun.wait(30)
+            raise RepositoryFailed("planted")
+        begun.set()
+        for _ in range(1_000):
+            time.sleep(0.01)
+            yield b"x"
+        ended.append(file)
+
+    monkeypatch.setattr(repository, "read", read)
+    with pytest.raises(RepositoryFailed, match="planted"):
+        restore(repository, newest, tmp_path / "data", lambda _: None)
+    assert (ended, [*(tmp_path / "data").iterdir()]) == ([], [])
 
 
 def test_two_restores_do_not_mix_their_files(stele: Stele, backups: Path, tmp_path: Path) -> None:

@@ -6,8 +6,10 @@ import fcntl
 import hashlib
 import os
 import shutil
+import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -21,6 +23,7 @@ from stele.encryption.streams import decrypted
 
 _STORE = "store"
 _PART = "restoring"
+_FILES_AT_ONCE = 4
 
 _Content = Callable[[BackupFile], Iterator[bytes]]
 
@@ -172,12 +175,25 @@ def _empty(folder: int) -> None:
 
 
 def _write(content: _Content, backup: Backup, folder: int, progress: Callable[[int], None]) -> None:
-    for file in backup.files:
+    """Write several files at once, so that reads, hashes and syncs overlap."""
+    stopped, reporting = threading.Event(), threading.Lock()
+
+    def write(file: BackupFile) -> None:
         with new_file(folder, file.name) as target:
             for piece in content(file):
+                if stopped.is_set():
+                    return
                 target.write(piece)
-                progress(len(piece))
+                with reporting:
+                    progress(len(piece))
             target.flush()
             os.fsync(target.fileno())
+
+    threads = ThreadPoolExecutor(_FILES_AT_ONCE)
+    try:
+        deque(threads.map(write, backup.files), maxlen=0)
+    finally:
+        stopped.set()
+        threads.shutdown(cancel_futures=True)
     with new_file(folder, RESTORE_MARK) as mark:
         os.fsync(mark.fileno())

@@ -62,7 +62,7 @@ def chunks_sent(bench, peer_id):
 @pytest.mark.parametrize("restarts", [False, True])
 def test_only_the_joiners_of_a_recovery_are_exempt_from_the_rate(tmp_path, monkeypatch, restarts):
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_SIZE_BYTES", 100)
-    source = MemorySource(bytes(1_000))
+    source = MemorySource(bytes(10_000))
     bench = Bench(tmp_path, size=1, joiners=lambda: [JOINER], catch_up=CatchUp(1), snapshot_source=source)
     make_only_voter(bench.store, Member("n0", "z0", "h", 7500), b"x")
     bench.restart()
@@ -78,7 +78,7 @@ def test_only_the_joiners_of_a_recovery_are_exempt_from_the_rate(tmp_path, monke
         bench.wait(5)
     for peer_id in (JOINER.id, "n9"):
         bench.core.peer_connected(peer_id)
-    assert (chunks_sent(bench, "n9"), chunks_sent(bench, JOINER.id)) == (1, 10)
+    assert (chunks_sent(bench, "n9"), chunks_sent(bench, JOINER.id)) == (1, 64)
 
 
 def test_a_recovery_reads_only_the_commands_of_a_log(tmp_path):

@@ -354,11 +354,11 @@ def test_what_is_not_on_disk_yet_is_not_acknowledged(tmp_path: Path) -> None:
 def test_chunks_that_wait_for_the_disk_are_bounded(tmp_path: Path) -> None:
     sink = SlowSink()
     bench = Bench(tmp_path, snapshot_sink=sink)
-    most = limits.SNAPSHOT_CHUNKS_IN_FLIGHT_MAX
-    bench.core.receive("n1", install(0, b"a"))
+    most = limits.SNAPSHOT_URGENT_WINDOWS * limits.SNAPSHOT_CHUNKS_IN_FLIGHT_MAX
+    bench.core.receive("n1", install(0, b"a", 4 * most))
     bench.ready()
     for offset in range(1, 2 * most):
-        bench.core.receive("n1", install(offset, b"a"))
+        bench.core.receive("n1", install(offset, b"a", 4 * most))
     for _ in range(2):
         sink.jobs.pop()()
         bench.ready()
