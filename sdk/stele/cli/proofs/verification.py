@@ -62,7 +62,8 @@ def verify(
     A journal needs valid hashes, chain, tree, state roots and signatures. A ledger's journal is read from the
     cluster, and must extend what this user has seen of it before. An export (--file) and a receipt are
     verified offline. A receipt is recognized by a dot or a slash in its name, and needs --policy or --key.
-    Exit code 6: verification failed; 1: a file is not a whole export, a receipt or a policy.
+    Exit code 6: verification failed; 1: contents are missing, or a file is not a whole export, a receipt or a
+    policy.
 
     Parameters
     ----------
