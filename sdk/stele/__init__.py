@@ -13,6 +13,6 @@ A subpackage is loaded when it is imported or first used.
 
 from stele.format.lazy import export_lazily
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 export_lazily(__name__, **{"client.local": ("open", "open_async")})

@@ -309,7 +309,7 @@ def test_usage_errors(alone: Stele) -> None:
     refused(alone("bulk", "l", "t", "--nonsense"), 2, "nonsense")
     refused(alone("bulk", "l", "t", "f", "--key", "a", "--key-template", "{b}"), 1, "No such file")
     refused(alone("verify"), 2, "--file")
-    assert alone("--version").out.strip() == "0.8.0"
+    assert alone("--version").out.strip() == "0.9.0"
     assert "Exit codes" in alone("--help").out
 
 

@@ -207,7 +207,7 @@ class Client(AccessControl):
         return (await self._transport.call(Request("GET", "/readyz", repeat=False))).decode(Readiness)
 
     async def server_version(self) -> str:
-        """The version of the node that answers, such as "0.4.0"."""
+        """The version of the node that answers, such as "0.9.0"."""
         return (await self._transport.call(Request("GET", "/version"))).decode(ServerVersion).version
 
     async def resume_expiry(self) -> list[str]:
