@@ -146,6 +146,8 @@ SOAK_PAUSE_S_MAX: Final = 5.0
 SOAK_VERIFIED_ONE_IN: Final = 10
 SOAK_READ_PERIOD_S: Final = 0.2
 SOAK_NESTED_PERIOD_S: Final = 0.2
+SOAK_CASCADE_PERIOD_S: Final = 0.5
+SOAK_RESTORE_S_MAX: Final = 120.0
 SOAK_SAMPLE_PERIOD_S: Final = 1.0
 SOAK_EXPIRING_SHARE: Final = 0.05
 """Further documents that expire, as a share of those that stay."""

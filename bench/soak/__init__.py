@@ -7,18 +7,19 @@ of accounts under a trust policy. The clients have only the roles that they need
 archiver has only `backup`. On two cores, the fill and the final verification add up to an hour.
 
 In the first quarter, two nodes are upgraded and returned to the previous release, and then all are upgraded.
-After that, an archiver runs, a client commits nested transactions through a gateway, and one node is never
-restarted. Every tenth put is then a verified write, whose receipt is verified offline.
+After that, an archiver runs, clients commit nested transactions and cascading deletes through a gateway, and
+one node is never restarted. Every tenth put is then a verified write, whose receipt is verified offline.
 
-The schedule in steps.py also has backups, erasures, expiry, a replaced member, a handover, killed leaders and
-rehearsals. In the end, all nodes and the archiver are killed under load, and three new voters are restored
-from the archive. A run continues after a failed step. It exits with 1 unless all of these conditions hold:
+The schedule in steps.py also has backups, erasures, expiry, migrations, a replaced member, a handover, killed
+leaders and rehearsals. In the end, all nodes and the archiver are killed under load, and three new voters are
+restored from the archive. A run continues after a failed step. It exits with 1 unless these conditions hold:
 
 - Every step, put, receipt and verified read succeeded. No node ended by itself, or failed to stop cleanly.
 - The journal has each acknowledged write once, and agrees with the checkpoints that were saved after each
   step. It lacks the erased and expired contents, and the rows that were rolled back to a savepoint.
 - The archive has no gap. The restore lacks at most the last five seconds of acknowledged writes, and has each
-  earlier write once.
+  earlier write once. It has three voters within two minutes.
+- Each cascade and each migration is in the journal once, and a cascade is in one block.
 - In the cluster and in the restore, each account's proved count and sum match the journal's rows.
 - No more than five seconds passed without an acknowledged write, nor thirty without a nested transaction.
 - `fsck` finds no damage, and memory and threads stay within the bounds of the chaos tests.

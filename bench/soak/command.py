@@ -4,6 +4,7 @@ import asyncio
 import shutil
 import subprocess
 import tempfile
+from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from functools import partial
 from math import inf
@@ -23,12 +24,13 @@ from bench.common.payments import DEFINITIONS, TABLE
 from bench.common.report import Report, machine, show
 from bench.common.stores import sync
 from bench.maintenance.filling import FILLED, LOADED, past_clock, populate
-from bench.soak import judge, load, nested, page
+from bench.soak import cascades, judge, load, nested, page
 from bench.soak.payments import Sums
 from bench.soak.record import Event, Plan, Record
 from bench.soak.steps import SCHEDULE, Soak, all_sums, lose_all, restore
 from chaos.checkers import replicas
 from chaos.checkers.anomaly import Anomaly, verdict
+from chaos.checkers.journal import Revision
 from chaos.history import read_history
 
 _HISTORY, _EXPORT, _RESTORED = "history.jsonl", "journal.ndjson", "restored.ndjson"
@@ -138,7 +140,13 @@ async def run(plan: Plan, data: Path, report: Report) -> None:
             "the restored nested transactions",
             lambda: nested.check("the restore", restored(nested.TABLE), record, kept_until_s),
         ),
+        *verdict("the cascades", lambda: cascades.check("the journal", _cascaded(export), record, inf)),
+        *verdict(
+            "the restored cascades",
+            lambda: cascades.check("the restore", _cascaded(folder / _RESTORED), record, kept_until_s),
+        ),
         *nested.check_service(record),
+        *cascades.check_service(record),
         *judge.check_service(ended, record),
         *judge.check_resources(record),
     ]
@@ -147,6 +155,11 @@ async def run(plan: Plan, data: Path, report: Report) -> None:
         raise BenchmarkError(f"the soak has failed: see {plan.output}, and the logs in {stores}")
     shutil.rmtree(folder)
     report(f"the soak has passed: see {plan.output}")
+
+
+def _cascaded(export: Path) -> Iterator[Revision]:
+    for table in cascades.TABLES:
+        yield from replicas.revisions_of(export, table)
 
 
 async def _play(soak: Soak, report: Report) -> None:

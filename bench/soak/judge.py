@@ -48,6 +48,8 @@ def check_service(history: Sequence[Operation], record: Record) -> Iterator[Anom
         yield Anomaly("sums are proved", "none was")
     if not record.verified_writes:
         yield Anomaly("writes are verified", "none was")
+    if (record.restore_s or 0) > limits.SOAK_RESTORE_S_MAX:
+        yield Anomaly("a restore soon has three voters", f"it took {record.restore_s:.0f} s")
 
 
 def check_writes(history: Sequence[Operation], revisions: Iterable[Revision]) -> list[Anomaly]:

@@ -73,7 +73,9 @@ def _summary(
         f"Clients verified {record.verified_writes:,} of these puts, {record.verified_reads:,} reads",
         f"and {record.proved_sums:,} sums under a trust policy.",
         f"From the second upgrade on, a gateway committed {len(record.committed_orders):,} nested",
-        "transactions, and an archiver ran. Sampled every second, the archive was at most",
+        f"transactions, {sum(len(each) - 1 for each in record.customers.values()):,} cascading deletes and",
+        f"{len(record.migrations_s)} migrations, and an archiver ran.",
+        "Sampled every second, the archive was at most",
         f"{record.archive_lag_s:.1f} seconds behind.",
         "In the end, all nodes and the archiver were killed under load."
         if record.lost_s is not None

@@ -64,6 +64,11 @@ class Record:
     committed_orders: dict[int, float] = field(default_factory=dict)
     """When each nested transaction was acknowledged, by its number."""
     refused_orders: set[int] = field(default_factory=set)
+    customers: dict[int, list[float]] = field(default_factory=dict)
+    """When the insert and the cascading delete of each customer were acknowledged."""
+    refused_customers: set[int] = field(default_factory=set)
+    migrations_s: list[float] = field(default_factory=list)
+    """When each migration was acknowledged."""
     restore_s: float | None = None
     """The time from the start of the restore until its cluster had three voters."""
     events: list[Event] = field(default_factory=list)

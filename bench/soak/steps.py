@@ -5,12 +5,14 @@ import random
 import signal
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from subprocess import Popen
 from time import perf_counter
 from typing import cast
+
+import psycopg
 
 from bench import limits
 from bench.common.cluster import NODES, Cluster, of_nodes, until
@@ -21,7 +23,7 @@ from bench.common.nodes import Node
 from bench.common.secured import SecuredNode, init
 from bench.maintenance.filling import FILLED, LOADED
 from bench.maintenance.upkeep import until_complete
-from bench.soak import nested
+from bench.soak import cascades, nested
 from bench.soak.payments import Sums, proved_sums
 from bench.soak.record import Plan, Record
 from chaos.checkers.anomaly import Anomaly
@@ -40,7 +42,8 @@ class Soak:
     current: Code
     added: AsyncExitStack
     archiver: Popen[bytes] | None = None
-    orders: asyncio.Task[None] | None = None
+    gateway_clients: list[asyncio.Task[None]] = field(default_factory=list)
+    migrator_dsn: str = ""
     is_upgraded: bool = False
 
     @property
@@ -133,14 +136,26 @@ async def start_of_archiver(soak: Soak) -> str:
 
 
 async def start_of_gateway(soak: Soak) -> str:
-    """It follows the upgrades, because nodes of 0.7.0 cannot roll back to a savepoint."""
+    """It follows the upgrades, because a gateway needs upgraded nodes."""
+
+    def dsn(token: str | None) -> str:
+        return f"postgresql://soak:{token}@{address}/{LEDGER}"
+
     address = await soak.added.enter_async_context(soak.cluster.gateway("postgres", code=soak.current))
-    token = await soak.token("writer", ledger=LEDGER, table=nested.TABLE)
-    soak.orders = asyncio.create_task(
-        nested.run(f"postgresql://soak:{token}@{address}/{LEDGER}", soak.record)
-    )
-    soak.added.callback(soak.orders.cancel)
-    return "nested transactions have begun"
+    soak.migrator_dsn = dsn(soak.spared.http.token)
+    async with await psycopg.AsyncConnection.connect(soak.migrator_dsn) as connection:
+        await connection.execute(cascades.DEFINITIONS)
+    for table in (nested.TABLE, cascades.CUSTOMERS, cascades.INVOICES):
+        token = await soak.token("reader", "writer", ledger=LEDGER, table=table)
+    for run in (nested.run, cascades.run):
+        soak.gateway_clients.append(task := asyncio.create_task(run(dsn(token), soak.record)))
+        soak.added.callback(task.cancel)
+    return "nested transactions and cascades have begun"
+
+
+async def migration(soak: Soak) -> str:
+    await cascades.migrate(soak.migrator_dsn, soak.record)
+    return "a column was added, renamed and indexed"
 
 
 async def rehearsal(soak: Soak) -> str:
@@ -156,9 +171,11 @@ def lose_all(soak: Soak) -> None:
         if (status := soak.archiver.poll()) is not None:
             soak.record.failures.append(Anomaly("the archiver keeps running", f"it ended with {status}"))
         soak.archiver.kill()
-    if soak.orders is not None and not soak.orders.cancel():
-        what = repr(soak.orders.exception())
-        soak.record.failures.append(Anomaly("the nested transactions keep running", what))
+    soak.record.failures += [
+        Anomaly("the gateway's clients keep running", repr(each.exception()))
+        for each in soak.gateway_clients
+        if not each.cancel()
+    ]
     soak.cluster.kill()
 
 
@@ -250,15 +267,18 @@ SCHEDULE: tuple[tuple[float, Callable[[Soak], Awaitable[str]]], ...] = (
     (0.24, start_of_gateway),
     (0.26, replacement),
     (0.30, rehearsal),
+    (0.34, migration),
     (0.36, killed_leader),
     (0.42, expiry),
     (0.50, rehearsal),
     (0.55, backup),
+    (0.58, migration),
     (0.62, handover),
     (0.70, erasure),
     (0.72, rehearsal),
     (0.78, killed_leader),
     (0.82, backup),
     (0.88, rehearsal),
+    (0.92, migration),
 )
 """Each step begins at this share of the run, or when the step before it has ended."""

@@ -14,7 +14,7 @@ from bench.common.code import Code
 from bench.common.connection import BenchmarkError
 from bench.common.documents import key
 from bench.maintenance.filling import loaded_document
-from bench.soak import command, judge, load, nested, page, steps
+from bench.soak import cascades, command, judge, load, nested, page, steps
 from bench.soak.record import Event, Plan, Record, Usage
 from chaos.checkers.anomaly import Anomaly
 from chaos.checkers.journal import Revision
@@ -124,6 +124,48 @@ def test_a_nested_transaction_has_its_kept_rows_once_or_none(rows, until_s, is_b
 def test_nested_transactions_must_keep_committing(times_s, is_broken):
     record = Record(elapsed_s=100, committed_orders=dict(enumerate(times_s)))
     assert any(nested.check_service(record)) == is_broken
+
+
+def cascaded(customer, *seqs, invoices=3):
+    """The insert of a customer with its invoices in the first block, and their delete in the second."""
+    keys = [("customers", customer), *(("invoices", 3 * customer + at) for at in range(invoices))]
+    blocks = zip(seqs, ({}, None), strict=False)
+    return [Revision(seq, table, str(each), 0, data) for seq, data in blocks for table, each in keys]
+
+
+MIGRATED = Revision(3, "migrations", "0", 0, {})
+
+
+@pytest.mark.parametrize(
+    ("revisions", "until_s", "is_broken"),
+    [
+        ([*cascaded(1, 1, 2), MIGRATED], 9, False),
+        ([*cascaded(1, 1, 2), MIGRATED, *cascaded(5, 4, 5)], 9, False),  # Its outcome is unknown.
+        (cascaded(1, 1), 5.5, False),
+        (cascaded(1, 1), 6.5, True),
+        (cascaded(1, 1, 2), 9, True),
+        ([*cascaded(1, 1, 2), MIGRATED, MIGRATED], 9, True),
+        ([*cascaded(1, 1, 2)[:-1], MIGRATED], 9, True),
+        ([*cascaded(1, 1, 2, invoices=4), MIGRATED], 9, True),
+        ([*cascaded(1, 1, 2), MIGRATED, *cascaded(1, 4)], 9, True),
+        ([*cascaded(1, 1, 2), MIGRATED, *cascaded(2, 4, 5)], 9, True),
+        ([*cascaded(1, 1, 2), MIGRATED, *cascaded(3, 4)], 9, True),
+    ],
+)
+def test_cascades_and_migrations_are_whole_and_happen_once(revisions, until_s, is_broken):
+    record = Record(customers={1: [5.0, 6.0]}, refused_customers={3}, migrations_s=[7.0])
+    assert any(cascades.check("the journal", revisions, record, until_s)) == is_broken
+
+
+@pytest.mark.parametrize(("times_s", "is_broken"), [([5, 8], False), ([5, 6], True), ([8], True)])
+def test_cascades_must_go_on_after_a_migration(times_s, is_broken):
+    assert any(cascades.check_service(Record(customers={1: times_s}, migrations_s=[7]))) == is_broken
+
+
+@pytest.mark.parametrize(("restore_s", "is_broken"), [(119, False), (121, True)])
+def test_a_restore_must_have_three_voters_within_two_minutes(restore_s, is_broken):
+    record = Record(verified_reads=1, proved_sums=1, verified_writes=1, restore_s=restore_s)
+    assert any(judge.check_service([], record)) == is_broken
 
 
 def test_a_filled_document_must_keep_its_contents():
@@ -280,7 +322,9 @@ async def test_the_findings_of_each_checker_reach_the_page(tmp_path, monkeypatch
     for name in checkers:
         monkeypatch.setattr(judge, name, Mock(return_value=[Anomaly(name, "planted")]))
     monkeypatch.setattr(nested, "check", Mock(return_value=[Anomaly("nested", "planted")]))
+    monkeypatch.setattr(cascades, "check", Mock(return_value=[Anomaly("cascades", "planted")]))
     text = await page_without_a_cluster(tmp_path, monkeypatch)
+    assert text.count("`cascades: planted` (2 times)") == 1
     assert [each for each in checkers if f"`{each}: planted`" not in text] == []
     assert text.count("`nested: planted` (2 times)") == 1
 
