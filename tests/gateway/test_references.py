@@ -1,5 +1,6 @@
 """Foreign keys that earlier releases have stored refuse deletes, until they are converted."""
 
+import re
 from itertools import count
 
 import psycopg
@@ -9,6 +10,7 @@ from stele.rules.declaration import Declaration, Field, Reference
 from stele.rules.field_notes import Actions
 from storage.commands import CreateDeclaredTable
 from tests.gateway.conftest import running_gateway
+from tests.house.tree import ROOT
 from tests.node.served import ServedNode
 
 pytestmark = pytest.mark.system
@@ -87,6 +89,14 @@ def test_a_refusal_comes_where_the_program_expects_it(stored, keys, statements, 
     connection.execute("BEGIN; INSERT INTO t VALUES (2)")
     assert ", ".join(map(outcome, [*statements, "COMMIT"])) == outcomes
     assert [each for (each,) in connection.execute("TABLE t")] == rows
+
+
+def test_a_client_of_cockroachdb_is_sent_to_the_tested_driver(stored):
+    connection, _ = stored
+    with pytest.raises(psycopg.errors.FeatureNotSupported) as raised:
+        connection.execute("BEGIN; SAVEPOINT cockroach_restart")
+    (scheme,) = re.findall(r"\w+://", str(raised.value))
+    assert f'"{scheme}' in (ROOT / "tests/outside/go/gorm/migrations.go").read_text()
 
 
 def test_a_key_is_converted_as_its_error_advises(stored):

@@ -76,7 +76,7 @@ class Savepoints:
                 NOT_SUPPORTED,
                 "the savepoint cockroach_restart is not supported: CockroachDB's clients take its release "
                 "for the commit, and ignore a failed COMMIT. Use a client for PostgreSQL (golang-migrate: "
-                "the URL pgx4://)",
+                "the URL postgres://)",
             )
         self.has_overflowed = len(self._stack) >= SAVEPOINTS_MAX
         if self.has_overflowed:
