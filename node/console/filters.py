@@ -99,8 +99,11 @@ class Filter(NamedTuple):
         )
 
 
-def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
-    """Read the filter, if the form has one. `kind` is the declared type of its field. Raises Problem."""
+def read_filter(query: FilterQuery, kind: str | None = None, labels: Sequence[str] = ()) -> Filter | None:
+    """Read the filter, if the form has one. Raises Problem.
+
+    `kind` is the declared type of its field. For an enum, `labels` are its values in their order.
+    """
     typed = query.value.strip()
     if not query.field:
         if typed:
@@ -120,6 +123,8 @@ def read_filter(query: FilterQuery, kind: str | None = None) -> Filter | None:
         operator = "="  # The page does not spell a time as it is stored.
     if operator is None:
         found = _containing(typed, kind)
+    elif labels and operator != "=":
+        found = _by_label(typed, operator, labels)
     elif kind not in (None, "STRING", "ARRAY", "OBJECT", NAME):
         found = _declared(typed, operator, kind)
     elif operator == "=":
@@ -173,6 +178,14 @@ def _declared(typed: str, operator: str, kind: str | None) -> Filter:
     span = _span(typed)
     found = _by_day("{0}", operator, span) if kind == "DATE" else _by_time("{0}", operator, span)
     return _with_fixed_age(found, typed, span)
+
+
+def _by_label(typed: str, operator: str, labels: Sequence[str]) -> Filter:
+    if typed not in labels:
+        raise _unreadable(f"“{typed}” is not one of the values {', '.join(labels)}.")
+    place = labels.index(typed)
+    matching = labels[place:] if operator == ">=" else labels[: place + 1]
+    return _one_of([*matching], f"{_words(operator, f'“{typed}”')}, in the order of its enum")
 
 
 def _with_fixed_age(found: Filter, typed: str, span: Span) -> Filter:

@@ -19,6 +19,7 @@ from node.console.protection import protection_of
 from node.console.source_state import source_state_of
 from node.console.table_names import labels_of
 from stele.rules.contexts import SOURCE_TABLE
+from stele.wire.ledgers import TableInfo
 
 CONSOLE_PROTECTIONS_MAX = 200
 """A ledger's page shows retention and holds for at most this many tables, because each takes a request."""
@@ -33,7 +34,7 @@ class DocumentQuery(Query, kw_only=True, frozen=True):
     version: Version | UnsetType = UNSET
     after: str | UnsetType = UNSET
     block: Seq | UnsetType = UNSET
-    """Show the version that was the newest at this block."""
+    """The block whose table is meant. Without `version`, show the version that was the newest then."""
 
 
 @ROUTES("GET", "/ledgers/{ledger}", "A page.", permission="public", content=HTML)
@@ -76,6 +77,12 @@ async def show_document(call: Call, query: DocumentQuery, api: OwnApi) -> web.Re
     path = ("ledgers", ledger, "tables", table, "documents", key)
     version = None if query.version is UNSET else query.version
     block = None if query.block is UNSET else query.block
+    if block is not None:
+        present: TableInfo = await api.get(call, "ledgers", ledger, "tables", table, kind=TableInfo)
+        if present.created_seq > block:  # Only a table's page can show a former table of the same name.
+            return redirect(path_of("ledgers", ledger, "tables", table, as_of=block, prefix=key))
+        if version is not None:
+            return redirect(path_of(*path, version=version))
     # The badge tells a change from a lie by a proof as of this block.
     read_seq = (await api.get(call, "ledgers", ledger))["size"] - 1 if block is None else block
     document, missing = None, None

@@ -20,7 +20,7 @@ from node.console.cookies import stored_token
 from node.console.own_api import OwnApi, Refused, principal_of
 from node.problems import Problem
 from stele.client.times import time_text
-from stele.format.names import table_name
+from stele.format.names import table_name, table_number
 from stele.format.visible import escape, make_visible
 
 CONSOLE_PAGE_CHARACTERS_MAX = 4 << 20
@@ -90,6 +90,7 @@ _templates.filters["moment"] = _moment
 _templates.filters["time_text"] = time_text
 _templates.filters["size"] = _size
 _templates.filters["table_name"] = table_name
+_templates.filters["table_number"] = table_number
 
 
 _MARKUP = re.compile("(<title>[^<]*</title>|<textarea[^<]*</textarea>|<[^>]*>)")

@@ -11,7 +11,7 @@ from node.api.edge.route import Call
 from node.console.own_api import OwnApi
 from node.console.pages import path_of
 from stele.rules.keys import derived_key, value_text
-from stele.rules.references import AnyKey, keys_of
+from stele.rules.references import AnyKey, keys_of, unique_of
 from stele.wire.ledgers import TableInfo
 
 CONSOLE_LINKED_ELEMENTS_MAX = 100
@@ -57,7 +57,9 @@ class Links(NamedTuple):
 async def links_of(call: Call, api: OwnApi, reader: Principal, table: TableInfo, block: int | None) -> Links:
     """Prepare hyperlinks for a table's foreign keys, to the tables that `reader` may read. Raises Refused."""
     ledger = call.names[0]
-    readable = [each for each in keys_of(table) if reader.may("read", ledger, each.table)]
+    # The value of a unique column is not a document's key, so it cannot be linked.
+    by_key = [each for each in keys_of(table) if not unique_of(each)]
+    readable = [each for each in by_key if reader.may("read", ledger, each.table)]
     targets: list[TableInfo] = [
         await api.get(call, "ledgers", ledger, "tables", name, kind=TableInfo, as_of_seq=table.read_seq)
         for name in {each.table for each in readable}

@@ -29,7 +29,9 @@ from node.problems import Problem
 from stele.client.queries.changes import quoted
 from stele.query.syntax.tokens import PERMISSIVE
 from stele.query.values.names import COMMITTED
+from stele.rules.declaration import Enum
 from stele.rules.initial_values import initial_values
+from stele.rules.sql import NO_SQL, Sql
 from stele.wire.ledgers import TableInfo
 
 CONSOLE_SKIPPED_ROWS_MAX = 100_000
@@ -50,6 +52,8 @@ _METADATA = {
 }
 _METADATA_TYPES = {"_key": NAME, "_written_at": "TIMESTAMP", "_by": NAME, "_version": "INT"}
 _NAMES_LISTED_MAX = 20
+_UNORDERED_TEXTS = ("interval", "inet", "cidr")
+"""Types whose stored texts do not have the order of their values."""
 
 
 class TableQuery(FilterQuery, kw_only=True, frozen=True):
@@ -111,6 +115,7 @@ class Selection:
     seq: int
     source_time: str | None
     initials: Mapping[str, object]
+    sql: Sql
 
     @classmethod
     async def checked(
@@ -120,11 +125,15 @@ class Selection:
         declared = rules.declaration.fields if rules.declaration else ()
         types = {each.name: each.type for each in declared} | _METADATA_TYPES
         is_closed = bool(rules.declaration and rules.declaration.closed)
-        whole = cls(query, types, None, seq, source_time, initial_values(rules.sql))
+        whole = cls(query, types, None, seq, source_time, initial_values(rules.sql), rules.sql or NO_SQL)
         for name in dict.fromkeys([query.field, query.sort, query.total]):
             if name and name not in types:
                 await whole._check_field(call, api, name, is_closed=is_closed)
-        read = read_filter(query, types.get(query.field))
+        for name in (query.sort, query.field if query.comparison in ("at least", "at most") else ""):
+            if (kind := whole.sql.column(name).type) in _UNORDERED_TEXTS:
+                detail = f"{name} has the type {kind}, which only PostgreSQL's dialect can put in order."
+                raise Problem("invalid-parameter", detail, field="field")
+        read = read_filter(query, types.get(query.field), whole._labels(query.field))
         if read:
             searched = whole._searched(call, "a prefix of the keys")
             await check_values(call, api, searched, query.field, [whole._path(query.field)], read)
@@ -158,7 +167,10 @@ class Selection:
         source, parameters = self._matching(call.names[1])
         field, direction = self.query.sort or "_key", "DESC" if self.query.order else "ASC"
         keys = [self._path(field)]
-        if self._sorts_texts:
+        if labels := self._labels(field):
+            places = " ".join(f"WHEN {_literal(each)} THEN {place}" for place, each in enumerate(labels))
+            keys = [f"CASE {self._path(field)} {places} END"]
+        elif self._sorts_texts:
             number = NUMBER.format(self._path(field))
             keys = [number, f"CASE WHEN {number} IS NULL THEN {self._path(field)} END"]
         order = f"r.metadata.id {direction}"
@@ -184,7 +196,14 @@ class Selection:
     def _sorts_texts(self) -> bool:
         """Whether the rows are sorted by a field that may hold numbers as texts."""
         field = self.query.sort or "_key"
-        return field not in _METADATA and self.types.get(field) in (None, "STRING")
+        return (
+            field not in _METADATA and self.types.get(field) in (None, "STRING") and not self._labels(field)
+        )
+
+    def _labels(self, field: str) -> tuple[str, ...]:
+        """The values of a field's enum in their order; none for any other field."""
+        kind = self.sql.column(field).type
+        return kind.labels if isinstance(kind, Enum) and self.types[field] == "STRING" else ()
 
     async def _check_field(self, call: Call, api: OwnApi, name: str, *, is_closed: bool) -> None:
         """Raise Problem if there are documents, and none has the field."""

@@ -20,7 +20,7 @@ LEDGER = "/console/ledgers/firm"
 ODD = 'a"b?{0}'
 AMOUNTS = {f"k{n:02}": Decimal("123456789012345678.01") - n * 7 % 11 for n in range(12)}
 KEYS = r'data-fact="key"><a[^>]*>([^<]*)'
-CHANGES = r"data-key href=\"[^\"]*/documents/([^\"]*)"
+CHANGES = r"data-key href=\"[^\"]*/documents/([^\"&]*)"
 
 
 @pytest.fixture(scope="module")
