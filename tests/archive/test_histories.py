@@ -193,6 +193,30 @@ def test_the_archiver_replaces_a_base_that_was_deleted(site, monkeypatch):
     assert site.restore().documents() == []
 
 
+def test_prune_deletes_a_chain_whose_only_heir_goes_with_it(site):
+    """The third chain does not name the first, whose newest segment has a ledger that was deleted since."""
+    scratch = site.client.ledger(site.client.create_ledger("scratch", deletion_protection=False).name)
+    scratch.create_table("t")
+    follower = site.follow()
+    site.put("a")
+    scratch.put("t", "last", {})
+    follower.catch_up()
+    follower.stop()
+    succeeds(site.stele("backup", "unfollow"))
+    follower = site.follow()
+    site.client.delete_ledger("scratch")
+    site.put("b")
+    follower.catch_up()
+    follower.stop()
+    succeeds(site.stele("backup", "unfollow"))
+    archive(site, "c")
+    first, _, third = site.chains()
+    assert not third.continues(first)
+    succeeds(site.stele("backup", "prune", site.place, "--keep-days", 0))
+    assert site.chains() == [third]
+    assert site.restore().documents() == [*"abc"]
+
+
 def test_backups_beside_the_archive_are_pruned_by_age_or_abandoned(site):
     def create():
         return succeeds(site.stele("backup", "create", site.place, "-o", "json")).json["id"]

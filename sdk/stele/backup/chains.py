@@ -96,6 +96,14 @@ def history_ends(chains: list[Chain]) -> list[Chain]:
     return [each for each in based if not any(other.continues(each) for other in based)] or based
 
 
+def heirs_of(chain: Chain, chains: list[Chain]) -> list[Chain]:
+    """A chain, and all that continue it, also through others."""
+    found = [chain]
+    for heir in found:
+        found += [each for each in chains if each not in found and each.continues(heir)]
+    return found
+
+
 def reach_of(archive: Archive, bases: list[Base]) -> dict[str, SegmentName]:
     """By id, the newest segment that each of a chain's bases reaches without a gap.
 

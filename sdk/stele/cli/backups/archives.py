@@ -20,6 +20,7 @@ from stele.backup.archive import Archive, SegmentName
 from stele.backup.chains import (
     Base,
     Chain,
+    heirs_of,
     history_ends,
     is_after,
     needed_by,
@@ -451,7 +452,7 @@ def plan_pruning(
     }
     for chain in chains:
         if leaving := [each.backup for each in chain.bases if each not in staying.get(chain.id, [])]:
-            heirs = [each for each in kept if each == chain or chain in gone or each.continues(chain)]
+            heirs = kept if chain in gone else heirs_of(chain, kept)
             successors = [backup for each in heirs for backup in complete.get(each.id, [])]
             if not successors:
                 raise BackupInvalid(
