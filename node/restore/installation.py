@@ -126,6 +126,15 @@ class Installation:
             others = [self.source.backup] if source != self.source else older_bases(source)
             if other := next(filter(self.source.repository.has_files, others), None):
                 message += f". To restore the same writes from another base, add --backup {other.id}"
+            elif (
+                report.data.findings
+                and not source.is_rehearsed
+                and rehearsed_sources(source, None, None, self.warn)
+            ):
+                message += (
+                    ". A rehearsed base may still lead to all writes: before you give any up, add "
+                    "--rehearsals with a fresh copy of the rehearsing machine's file, and no --backup"
+                )
             raise Refused(message, lines)
         if source.archive is None:
             lines += _limits_of_backup(report)

@@ -155,7 +155,7 @@ class Replay:
             return f"To restore without the later writes, add --until {format_time(self.complete_us)}"
         return (
             "Or choose another base with --backup. To restore only the base, give the place "
-            f"{self._archive.bases.place}"
+            f"{self._archive.bases.place} with --backup {self._source.backup.id}"
         )
 
     def _apply(self, segment: Segment, body: Body) -> bool:

@@ -167,7 +167,8 @@ def test_a_base_without_segments_is_restored_only_on_request(made, place):
     shutil.rmtree(place / "archive/log")
     assert stele("backup", "verify", place).code == 6
     text = restore(made, place).refused(1, "missing")
-    assert restore(made, *advised(r"give the place (\S+)", text)).documents() == []
+    given = *advised(r"give the place (\S+)", text), *advised(r"with (--backup \S+)", text)
+    assert restore(made, *given).documents() == []
 
 
 @pytest.mark.parametrize("failure", [GenericError("500"), PermissionDeniedError("403"), FileNotFoundError()])

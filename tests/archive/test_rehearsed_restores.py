@@ -5,7 +5,8 @@ import shutil
 import pytest
 
 from stele.backup.repository import Repository
-from tests.archive.archiving import NewNode, segments_in
+from tests.advice.following import advised
+from tests.archive.archiving import NewNode, segments_in, steled
 from tests.archive.test_kept_copy import KEYS, host, made  # noqa: F401
 from tests.archive.test_passing_errors import DENIED, PLACE, STALLED, bucket  # noqa: F401
 
@@ -17,6 +18,22 @@ def test_a_forged_file_of_a_rehearsed_base_is_refused(host):  # noqa: F811
     for each in host.place.glob("archive/rehearsed/files/*/*.sst*"):
         each.write_bytes(bytes(each.stat().st_size))
     host.restore().refused(1, "has changed")
+
+
+def test_a_lost_segment_that_a_rehearsed_base_covers_loses_no_write(host):  # noqa: F811
+    assert host.run() == (0, False)
+    for each in segments_in(host.place)[:-1]:
+        each.unlink()
+    text = host.site.restore(place=host.place).refused(1)
+    option = advised(r"add (--rehearsals) with", text)
+    assert host.site.restore(*option, host.file, place=host.place).documents() == KEYS
+
+
+@pytest.mark.parametrize("folder", ["bases", "rehearsed"])
+def test_a_folder_of_bases_is_not_taken_for_the_whole_archive(host, folder):  # noqa: F811
+    place = host.place / "archive" / folder
+    host.site.restore(place=place).refused(2, "segments")
+    assert steled("check-backup", place, "--policy", host.site.policy).code == 2
 
 
 @pytest.mark.extended

@@ -36,7 +36,15 @@ def histories_of(backups: list[Backup], lineages: Mapping[str, Lineage]) -> list
 def check_one_history(
     repository: Repository, backups: list[Backup], chosen: Backup, warn: Callable[[str], None]
 ) -> None:
-    """Raise RepositoryFailed if a backup has diverged from `chosen`, unless that was recovered from it."""
+    """Raise RepositoryFailed if `chosen` is a base, or a backup has diverged from it.
+
+    A backup from which `chosen` was recovered causes only a warning.
+    """
+    if chosen.link:
+        raise RepositoryFailed(
+            f"{repository.place} holds only the bases of an archive, without the later writes in its "
+            f"segments: give the place that contains archive/. For the base alone, add --backup {chosen.id}"
+        )
     try:
         lineages = repository.lineages() if len(backups) > 1 else {}
     except RepositoryFailed as error:

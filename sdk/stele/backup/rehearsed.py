@@ -62,9 +62,9 @@ def _position(base: Base) -> tuple[int, int, str]:
 
 
 def rehearsed_sources(
-    source: Source, keep: Path | None, ids: Set[str], warn: Callable[[str], None]
+    source: Source, keep: Path | None, ids: Set[str] | None, warn: Callable[[str], None]
 ) -> list[Source]:
-    """The same restore from each complete rehearsed base among `ids`, newest first.
+    """The same restore from each complete rehearsed base among `ids`, if given, newest first.
 
     `keep` is a rehearsal's directory. Nothing is verified: the caller must compare each manifest's digest.
     """
@@ -74,7 +74,8 @@ def rehearsed_sources(
     for folder in [keep / LOCAL_FOLDER, None] if keep else [None]:
         try:
             repository = Repository(str(folder), missing_ok=True) if folder else rehearsed_repository(archive)
-            named = [repository.outline(each) for each in repository.manifests().values() if each.id in ids]
+            manifests = repository.manifests().values()
+            named = [repository.outline(each) for each in manifests if ids is None or each.id in ids]
             found += [
                 source._replace(repository=repository, backup=each)
                 for each in reversed(named)
