@@ -18,6 +18,7 @@ from stele.rules.changes import check_concealed
 from stele.rules.declaration import Declaration
 from stele.rules.holds import replaced_id
 from stele.rules.references import with_keys
+from stele.rules.sql import NO_SQL
 from stele.rules.system import CONTEXTS_TABLE
 from stele.rules.table import Retention, Table, TableEntry
 from stele.verify import shape
@@ -198,6 +199,7 @@ class Changes:
             changes.append(Change(f"{named}: {describe_rules(before.rules, now.rules)}", "", signers))
         if with_keys(now) != with_keys(before):
             changes.append(Change(f"{named}: {_of_declaration(with_keys(now))}"))
+        changes += [Change(f"{named}: {each}") for each in _of_sql(before, now)]
         if now.write_once_seq != before.write_once_seq:
             changes.append(Change(f"{named}: write-once from this block on"))
         changes += self._of_holds(before, table)
@@ -293,6 +295,25 @@ def _of_declaration(declaration: Declaration | None) -> str:
     if declaration is None:
         return "no longer declared"
     return f"declared{' and closed' * declaration.closed}: {', '.join(definitions_of(declaration))}"
+
+
+def _of_sql(before: TableEntry, now: TableEntry) -> Iterator[str]:
+    """The changed properties of PostgreSQL's dialect, such as defaults and labels, in their stored form."""
+    old, new = _properties(before), _properties(now)
+    yield from (f"no longer has {each}" for each in old if each not in new)
+    yield from (f"has {each}" for each in new if each not in old)
+
+
+def _properties(entry: TableEntry) -> list[str]:
+    fields = (entry.declaration or Declaration()).fields
+    defaults = [
+        f"the default {default} for {each.name}" for each in fields if (default := each.notes.expression)
+    ]
+    return defaults + [
+        f"sql.{name} {msgspec.json.encode(each).decode()}"
+        for name, value in msgspec.to_builtins(entry.sql or NO_SQL).items()
+        for each in (value if isinstance(value, tuple) else [value])
+    ]
 
 
 def describe_retention(rules: Retention) -> str:
