@@ -162,7 +162,7 @@ def test_the_past_keeps_its_columns(sql, ledger):
 def test_partiql_reads_stored_documents_and_other_writers_obey_the_constraints(sql, ledger):
     for each in (*FILLED, "ALTER TABLE t ADD c int NOT NULL DEFAULT 5", "CREATE UNIQUE INDEX ON t (c, n)"):
         sql(each)
-    assert ledger.query("SELECT VALUE COUNT(*) FROM t WHERE c = 5") == [0]
+    assert ledger.query("SELECT VALUE COUNT(*) FROM t WHERE c = 5 AND c IS NOT MISSING") == [0]
     assert ledger.query("SELECT VALUE COUNT(*) FROM t WHERE c IS MISSING") == [6]
     for document, slug in (({"n": 1}, "unique-violation"), ({"c": None}, "constraint-violation")):
         with pytest.raises(SteleError) as raised:

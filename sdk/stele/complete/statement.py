@@ -13,6 +13,7 @@ from stele.query.plan.statement import Plan, plan
 from stele.query.syntax import tree
 from stele.query.syntax.schema import Index
 from stele.query.values.model import Value
+from stele.rules.initial_values import with_initials
 from stele.rules.table import IndexDefinition, TableEntry
 
 STATEMENTS_CACHED_MAX = 64
@@ -65,9 +66,14 @@ class Statement:
             name: [each for each in entry.indexes if each.provable and (name, each.name) not in unusable]
             for name, entry in self.entries.items()
         }
+        # A receipt has permissive rules, and its rows are those of the stored documents.
+        declarations = {
+            each.name: with_initials(each.declaration, None if permissive else each.sql) for each in entries
+        }
         self._plan = partial(
             plan,
             text,
+            declarations=declarations,
             strict=strict,
             permissive=permissive,
             uses_v1_rules=uses_v1_rules,
@@ -112,8 +118,7 @@ class Statement:
             ]
             for table, found in definitions.items()
         }
-        declarations = {name: each.declaration for name, each in self.entries.items()}
-        return self._plan(self.entries, indexes=indexes, declarations=declarations)
+        return self._plan(self.entries, indexes=indexes)
 
 
 statement_of = lru_cache(STATEMENTS_CACHED_MAX)(Statement)

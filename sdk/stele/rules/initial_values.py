@@ -1,7 +1,8 @@
 """Initial values: what a column of PostgreSQL's dialect holds in a document that lacks its member.
 
 `ADD COLUMN … DEFAULT` stores the value in the table's entry, and rewrites no row. The dialect, indexes and
-constraints see filled documents. PartiQL, HTTP and proofs see stored ones.
+constraints see filled documents. PartiQL, HTTP and proofs see stored ones, and PartiQL refuses to read such a
+column by name in a document that lacks it.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from functools import lru_cache
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from stele.rules.declaration import Declaration, folded, quoted
 from stele.rules.documents import DECLARATIONS_CACHED
@@ -30,6 +31,17 @@ def initial_values(sql: Sql | None) -> Mapping[str, Any]:
         return {each.name: msgspec.json.decode(each.initial) for each in columns}
     except (msgspec.DecodeError, RecursionError):
         raise RuleBroken("malformed", "an initial value is not JSON") from None
+
+
+class WithInitials(Declaration, frozen=True):
+    """A declaration that names its fields with initial values, for PartiQL's plans. It is never stored."""
+
+    initials: frozenset[str] = frozenset()
+
+
+def with_initials(declaration: Declaration | None, sql: Sql | None) -> Declaration | None:
+    names = frozenset(initial_values(sql))
+    return WithInitials(**asdict(declaration), initials=names) if declaration and names else declaration
 
 
 def filled(sql: Sql | None, payload: bytes) -> bytes:

@@ -126,6 +126,7 @@ class DeclaredNames:
         variable = scope.variable(root) or scope.hidden(root)
         names = [each.name for each in before if isinstance(each, Field)]
         for step in steps:
+            before = (*before, _within(type_, step))
             match step:
                 case Field():
                     names.append(step.name)
@@ -139,7 +140,7 @@ class DeclaredNames:
                     type_, variable = ANY, None
             is_many |= isinstance(step, Each)
         inferred = Type("ARRAY", items=type_) if is_many else type_
-        return Path(root, (*before, *steps), at=node.at, inferred=inferred)
+        return Path(root, tuple(before), at=node.at, inferred=inferred)
 
     def _member(self, holder: Type, variables: Sequence[Variable], names: tuple[Name, ...]) -> Type:
         found = member(holder, names[-1])
@@ -168,7 +169,12 @@ class DeclaredNames:
 
 def _path(node: Name, holder: Variable, type_: Type) -> Path:
     root = Name(fold(holder.name), scoped=True, text=holder.name, origin=holder.origin, at=node.at)
-    return Path(root, (Field(node, at=node.at),), at=node.at, inferred=type_)
+    return Path(root, (_within(holder.type, Field(node, at=node.at)),), at=node.at, inferred=type_)
+
+
+def _within(holder: Type, step: Node) -> Node:
+    """Give a path step the type of the object that it reads, if that has initial values."""
+    return replace(step, inferred=holder) if holder.initials and not isinstance(step, Each) else step
 
 
 def _levels(scope: Scope) -> Iterator[tuple[Sequence[Variable], Sequence[Variable]]]:

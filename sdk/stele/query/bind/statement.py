@@ -23,6 +23,7 @@ from stele.query.syntax.tree import Node
 from stele.query.values.names import fold
 from stele.query.values.static_types import ANY, BOOL, CHANGE, INT, STRING, Type, of_declaration
 from stele.rules.declaration import quoted
+from stele.rules.initial_values import WithInitials
 
 _Columns = tuple[tree.Column, ...] | tree.Star | tree.OnlyValue | tree.Pivot
 _Write = TypeVar("_Write", tree.Insert, tree.Update, tree.Delete)
@@ -61,8 +62,10 @@ def bind(node: Node, binder: Binder, scope: Scope, past_tables: Mapping[str, tre
 
 
 def _tested_for_absence(node: Node) -> frozenset[str]:
-    tested = [each.operand for each in tree.outermost(node, tree.IsType) if each.type == "MISSING"]
-    return frozenset([fold(name) for name in map(tree.name_of, tested) if name])
+    tests = [*tree.outermost(node, tree.IsType)]
+    names = [tree.name_of(each.operand) for each in tests if each.type == "MISSING"]
+    inner = [_tested_for_absence(each.operand) for each in tests]
+    return frozenset([fold(name) for name in names if name]).union(*inner)
 
 
 class _StatementBinder:
@@ -95,6 +98,10 @@ class _StatementBinder:
         past = self._past_tables.get(table or "")
         if past is not None and past.is_changes:
             return CHANGE
+        if isinstance(declaration, WithInitials) and not (past and past.is_history):
+            tested = self._binder.mistakes.optional_names
+            initials = frozenset([each for each in declaration.initials if fold(each) not in tested])
+            found = structs.replace(found, initials=initials)
         if past is None or not (past.is_history or past.is_committed):
             return found
         return Type("OBJECT", fields={"data": found, "metadata": _METADATA})
@@ -122,6 +129,8 @@ class _StatementBinder:
         if table is None:
             node = replace(node, expression=self.expressions.bound(node.expression, scope.for_source(node)))
         elements = rows_of(node.expression) if table is None else self._documents(table)
+        if elements.initials and not node.unpivot:
+            node = replace(node, inferred=elements)
         first, *others = variables(node, scope.width)
         return node, [
             replace(first, type=ANY if node.unpivot else elements),
@@ -280,10 +289,11 @@ class _StatementBinder:
     def _change(self, node: tree.Update | tree.Delete, scope: Scope) -> Node:
         for key in filter(clauses.is_constant, [each.expression for each in node.order]):
             raise self._binder.wrong(clauses.constant_key("ORDER BY"), key)  # It would pick arbitrary rows.
-        inner = scope.nested()
-        inner = inner.bound(*self._source(node.source, inner)[1])
-        for each in node.nested if isinstance(node, tree.Update) else ():
-            inner = inner.bound(*self._source(each, inner)[1])
+        inner, sources = scope.nested(), list[tree.Source]()
+        for each in (node.source, *(node.nested if isinstance(node, tree.Update) else ())):
+            source, own = self._source(each, inner)
+            inner, sources = inner.bound(*own), [*sources, source]
+        node = replace(node, source=replace(node.source, inferred=sources[0].inferred))
         if node.others is not None:
             others, own = self._from(node.others, inner.for_sibling(), inner)
             node, inner = replace(node, others=others), inner.bound(*own)
@@ -296,7 +306,7 @@ class _StatementBinder:
         if isinstance(node, tree.Delete):
             return self._returning(node, inner)
         edits = tuple([self._edit(each, inner) for each in node.edits])
-        return self._returning(replace(node, edits=edits), inner)
+        return self._returning(replace(node, edits=edits, nested=tuple(sources[1:])), inner)
 
     def _edit(
         self, node: tree.Assign | tree.Remove | tree.Put, scope: Scope
@@ -388,5 +398,5 @@ def _excluding(scope: Scope, paths: Sequence[tree.Path]) -> Scope:
                     for name, type_ in each.type.fields.items()
                     if isinstance(step, tree.Field) and not step.name.matches(name)
                 }
-                own[place] = replace(each, type=Type("OBJECT", fields=kept))
+                own[place] = replace(each, type=Type("OBJECT", fields=kept, initials=each.type.initials))
     return replace(scope, levels=(tuple(own), *scope.levels[1:])) if paths else scope

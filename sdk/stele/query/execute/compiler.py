@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Iterable, Sequence
+from dataclasses import replace
 from functools import partial
 from operator import itemgetter
 from typing import Any, NamedTuple, TypeVar
@@ -31,6 +32,7 @@ from stele.query.execute.resolution import (
     nothing,
     refusing,
     resolved_field,
+    stored_only,
     table_prefix,
     table_value,
     through,
@@ -340,7 +342,16 @@ class Compiler:
             found = inner_or_outer(self.binder, meaning, outer, self.sources)
         else:
             found = FieldName(self.binder, meaning, outer).evaluate()
+        for each in meaning.holders:
+            found = self.after_reading(Field(meaning.name, at=node.at), each, found, Scope(()))
         return found if self.strict is None else self.strict.field(found, slots, node)
+
+    def after_reading(self, step: Node, holder: Variable, then: Evaluate, scope: Scope) -> Evaluate:
+        """Wrap `then` to fail first if `step` means a column of `holder` that has only its initial value."""
+        if holder.source is None or not holder.source.inferred.initials:
+            return then
+        read = self._step(replace(step, inferred=holder.source.inferred), scope, nothing)
+        return lambda row: (read(plain(row[holder.slot]), row), then(row))[1]
 
     def path(self, node: Path, scope: Scope) -> Evaluate:
         is_checked = self.dialect.refuses_wrong_types
@@ -352,7 +363,7 @@ class Compiler:
             name, holder = node.steps[0].name, scope.variable(node.root)
             if holder is None:
                 raise self.binder.wrong(not_grouped(name), name)
-            if len(node.steps) == 1 and self.strict is None:
+            if len(node.steps) == 1 and self.strict is None and not node.steps[0].inferred.initials:
                 self._slot(holder.slot)
                 return resolved_field(holder, name, dead_end)
         if isinstance(node.root, Name) and isinstance(node.steps[0], Field):
@@ -388,12 +399,17 @@ class Compiler:
     def _step(self, node: Node, scope: Scope, dead_end: DeadEnd) -> Step:
         if isinstance(node, Field):
             find = finder(node.name)
-            return lambda value, row: find(value) if type(value) is dict else dead_end(value, row, True)
+            return stored_only(
+                self.binder,
+                node,
+                lambda value, row: find(value) if type(value) is dict else dead_end(value, row, True),
+            )
         if isinstance(node, Each):
             return each_field if node.of_object else each_element
         if not isinstance(node, Index):
             raise TypeError(f"a path cannot have {type(node).__name__}")
-        return index_step(self.binder, node, self.compile(node.key, scope), dead_end)
+        step = index_step(self.binder, node, self.compile(node.key, scope), dead_end)
+        return stored_only(self.binder, node, step)
 
     # Operators.
 

@@ -12,7 +12,7 @@ from stele.query.bind.scope import Scope, with_fields
 from stele.query.errors import EvaluationFailed
 from stele.query.execute.compiler import Compiler
 from stele.query.execute.resolution import finder
-from stele.query.execute.run import Row, Step
+from stele.query.execute.run import Evaluate, Row, Step
 from stele.query.syntax.schema import quoted
 from stele.query.syntax.tree import (
     Assign,
@@ -35,9 +35,6 @@ from stele.query.values.model import MISSING, Exact, Value, kind_of, plain
 from stele.query.values.names import fold
 from stele.query.values.order import order_key
 from stele.query.values.timestamps import Timestamp
-from stele.rules.initial_values import STORE_INITIAL
-
-_IF_INITIAL = f". But if the field is a column with an initial value, {STORE_INITIAL}"
 
 _Edit = Step
 """A function (document, current row) -> edited document."""
@@ -148,7 +145,7 @@ class Editor:
     def _removal(self, nodes: Sequence[Remove], scope: Scope) -> _Edit:
         """Compile all targets of one REMOVE."""
         found = [(self._places(node.target, scope), node) for node in nodes]
-        checks = [self._target_check(node, scope) for node in nodes]
+        checks = [self._check(node, places, scope) for places, node in found]
 
         def remove(document: Value, row: Row) -> Value:
             for check in checks:
@@ -170,7 +167,7 @@ class Editor:
 
     def _edit(self, node: Assign | Put, scope: Scope) -> _Edit:
         places = self._places(node.target, scope)
-        check = self._target_check(node, scope)
+        check = self._check(node, places, scope)
         checks.check_text(self.binder, node.value, scope)
         value = self._compiler.single(node.value, scope)
         if isinstance(node, Put):
@@ -206,7 +203,6 @@ class Editor:
                 error = EvaluationFailed(
                     "the value to set is missing: a field of the right side does not exist, or has a wrong "
                     "type. Leave such documents out with WHERE, or give COALESCE(…, NULL)"
-                    + (_IF_INITIAL if self.binder.declarations else "")
                 )
                 raise self._compiler.placed(error, self._missing_part(node.value, scope, row), scope, row)
             return self._changed(document, places, row, node, lambda _: new)
@@ -223,6 +219,15 @@ class Editor:
             if self._compiler.single(each, scope)(row) is MISSING:
                 return each
         return node
+
+    def _check(
+        self, node: Assign | Remove | Put, places: list[tuple[_Place, Node]], scope: Scope
+    ) -> Evaluate:
+        """As `_target_check`. An edit of a part of a column also reads the column."""
+        check = self._target_check(node, scope)
+        if len(places) <= (0 if isinstance(node, Put) else 1):
+            return check
+        return self._compiler.after_reading(places[0][1], scope.levels[0][0], check, scope)
 
     def _target_check(self, node: Assign | Remove | Put, scope: Scope) -> Callable[[Row], None]:
         """Refuse an ambiguous edit target, and return a per-row check for cases that depend on the data.

@@ -7,6 +7,7 @@ from dataclasses import replace
 from operator import is_not, itemgetter
 from typing import NamedTuple
 
+from stele.format.limits import TRANSACTION_ROWS_MAX
 from stele.query.bind.binder import BareField, Binder, Contested, WholeTable, no_variable, two_prefixes
 from stele.query.bind.scope import Scope, Variable
 from stele.query.errors import EvaluationFailed
@@ -28,6 +29,7 @@ from stele.query.values.model import MISSING, Bag, Exact, Value, as_whole, is_kn
 from stele.query.values.names import fold, in_other_case
 from stele.query.values.order import order_key
 from stele.query.values.wrong_types import no_such_part
+from stele.rules.initial_values import STORE_INITIAL
 
 
 def finder(name: Name) -> Callable[[dict[str, Value]], Value]:
@@ -308,6 +310,24 @@ def index_step(binder: Binder, node: Index, key: Evaluate, dead_end: DeadEnd) ->
         return dead_end(value, row, type(place) is str) if is_known(place) else MISSING
 
     return at
+
+
+def stored_only(binder: Binder, node: Node, step: Step) -> Step:
+    """Wrap a path step to fail where it would take a column's initial value for MISSING."""
+    columns = {each: each for each in node.inferred.initials}
+
+    def checked(value: Value, row: Row) -> Value:
+        found = step(value, row)
+        if found is MISSING and type(value) is dict and (column := step(columns, row)) is not MISSING:
+            raise binder.failed(
+                f"a document lacks column {quoted(column)}, whose initial value PartiQL does not see. Use "
+                f"PostgreSQL's dialect, or test the column with IS MISSING, or {STORE_INITIAL}, for at most "
+                f"{TRANSACTION_ROWS_MAX:,} rows at a time",
+                node,
+            )
+        return found
+
+    return checked if columns else step
 
 
 def followed(node: Path, root: Evaluate, steps: Sequence[Step], absent: Value) -> Evaluate:

@@ -52,6 +52,9 @@ class Type(msgspec.Struct, frozen=True):
     is_closed: bool = False
     """The object has no further fields."""
 
+    initials: frozenset[str] = frozenset()
+    """The fields with initial values, which must be present if they are read by name."""
+
     items: Type | None = None
     text: str | None = None
     """The value of a quoted constant."""
