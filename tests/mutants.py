@@ -12,6 +12,7 @@ import py_compile
 import random
 import re
 import resource
+import shlex
 import shutil
 import signal
 import subprocess
@@ -37,11 +38,37 @@ VERIFY_TESTS = """
     tests/client/test_guard.py tests/client/test_complete_queries.py tests/client/test_proved_changes.py
     tests/releases/test_recorded.py
 """
-AREAS = {  # the number of mutants, the code, and the arguments of pytest
+SQL_CODE = """
+    storage/apply/steps.py storage/apply/declaration_checks.py sdk/stele/rules/sql.py
+    sdk/stele/rules/sql_fields.py sdk/stele/rules/references.py sdk/stele/rules/unique_parents.py
+    sdk/stele/rules/labels.py sdk/stele/rules/initial_values.py sdk/stele/rules/computed_fields.py
+    sdk/stele/rules/column_types.py
+"""
+SQL_TESTS = """
+    -m "not (extended or slow)" tests/storage/apply/test_steps.py tests/storage/apply/test_foreign_keys.py
+    tests/storage/apply/test_references.py tests/storage/apply/test_catalogue.py
+    tests/storage/index/test_definition.py tests/storage/index/test_declared.py tests/journal/test_runs.py
+    tests/storage/apply/test_imported_runs.py tests/storage/apply/test_imported_tables.py
+    tests/rules tests/query/test_declarations.py tests/query/test_redeclaration.py
+    tests/query/test_renaming.py tests/journal/test_migrated.py tests/gateway/test_foreign_keys.py
+    tests/gateway/test_unique_parents.py tests/gateway/test_labels.py tests/gateway/test_renames.py
+    tests/gateway/test_initial_values.py tests/gateway/test_column_types.py tests/gateway/test_enums.py
+    tests/gateway/test_computed_indexes.py tests/gateway/test_covering_indexes.py
+    tests/gateway/test_type_changes.py tests/gateway/test_definition_steps.py tests/gateway/test_migrations.py
+"""
+REWRITE_TESTS = """
+    -m "not (extended or slow)" tests/query/test_rewrites.py tests/query/test_join_rewrites.py
+    tests/query/test_counted_join.py tests/query/test_subqueries.py tests/query/test_ordered_reading.py
+    tests/query/test_match_order.py tests/query/test_tuples.py
+"""
+AREAS = {  # the number of mutants, the folders and files, and the arguments of pytest
     "verify": (150, "sdk/stele/verify sdk/stele/rules", VERIFY_TESTS),
     "raft": (75, "consensus/raft", "tests/consensus"),
     "apply": (75, "storage/apply storage/conversion", "tests/storage tests/releases/test_undated_formats.py"),
+    "sql": (40, SQL_CODE, SQL_TESTS),
+    "rewrites": (35, "sdk/stele/query/plan/rewrites", REWRITE_TESTS),
 }
+IN_OTHER_PROCESSES = "tests/gateway/"  # Coverage does not see the lines that these tests reach.
 SHARING_A_NODE = ("tests/client/", "tests/node/")
 PYTEST = ["-q", "-p", "no:cacheprovider", "-m", "not (system or extended or slow)"]
 # The first kind needs arguments. The second mostly tests whether Python has interned a value.
@@ -65,11 +92,11 @@ def is_logic(node):
     return is_logic(node.parent)
 
 
-def draw(folders, seed):
+def draw(paths, seed):
     """Yield (path, lines, mutated source). A place is drawn first, because `+` alone has eleven mutants."""
     provider, places, rng = OperatorProvider(), {}, random.Random(seed)
     operators = [provider[name]() for name in provider if not UNUSED_OPERATORS.search(name)]
-    for path in sorted(path for folder in folders for path in Path(folder).rglob("*.py")):
+    for path in paths:
         for number, node in enumerate(ast_nodes(parso.parse(path.read_bytes()))):
             for operator in operators if node.type not in ("name", "newline", "string") else ():
                 for index, (start, _) in enumerate(operator.mutation_positions(node)):
@@ -112,8 +139,8 @@ def forked(work):
 class Survey:
     """A plugin that records the lines and the processor time of each test."""
 
-    def run(self, folders, tests):
-        self.costs, self.coverage = {}, coverage.Coverage(source=folders, config_file=False)
+    def run(self, paths, tests):
+        self.costs, self.coverage = {}, coverage.Coverage(include=list(map(str, paths)), config_file=False)
         self.coverage.set_option("run:core", "ctrace")  # The default of Python 3.14 has no contexts.
         with self.coverage.collect():
             status = pytest.main([*PYTEST, "--basetemp=tmp", *tests], [self])
@@ -140,12 +167,12 @@ class Trial:
         for self.tests in filter(None, (tests[:8], tests[8:])):
             self.allow(60)
             modules = sorted({each.partition("::")[0] for each in self.tests})
-            if status := pytest.main([*PYTEST, "--basetemp=tmp", "-x", "--tb=no", *modules], [self]):
+            if status := pytest.main([*PYTEST, "--basetemp=tmp", "-xm", "", "--tb=no", *modules], [self]):
                 return status
         return 0
 
     def allow(self, seconds):
-        resource.setrlimit(resource.RLIMIT_CPU, (int(time.process_time() + seconds), resource.RLIM_INFINITY))
+        signal.setitimer(signal.ITIMER_PROF, seconds)  # Nodes would inherit a resource limit.
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items):
@@ -166,7 +193,10 @@ def reaching(path, lines, costs):
     by_line = data.contexts_by_lineno(str(path.resolve()))
     tests = set(by_line.get(lines[0]) or by_line.get(lines[1], ()))
     near = set().union(*by_line.values())
-    return sorted(costs if "" in tests else tests, key=lambda each: (each not in near, costs[each], each))
+    unseen = [each for each in costs if each.startswith(IN_OTHER_PROCESSES)]
+    unseen.sort(key=lambda each: path.stem not in each.partition("::")[0])
+    seen = set(costs if "" in tests else tests).difference(unseen)
+    return sorted(seen, key=lambda each: (each not in near, costs[each], each)) + unseen
 
 
 def write(path, source):
@@ -175,14 +205,15 @@ def write(path, source):
 
 
 def run_area(area, options):
-    count, folders, tests = AREAS[area]
-    if forked(lambda: Survey().run(folders.split(), options.tests or tests.split())):
+    count, code, tests = AREAS[area]
+    paths = sorted(path for each in map(Path, code.split()) for path in [*each.rglob("*.py")] or [each])
+    if forked(lambda: Survey().run(paths, options.tests or shlex.split(tests))):
         sys.exit(f"{Path('pytest.log').read_text()}\nthe tests of {area} fail without a mutant")
     costs, installed = json.loads(Path("survey.json").read_text())
     for name in installed:  # Forked processes inherit these modules.
         with suppress(Exception):
             import_module(name)
-    caught, mutants = [], draw(folders.split(), options.seed)
+    caught, mutants = [], draw(paths, options.seed)
     for number, (path, lines, mutant) in zip(range(options.count or count), mutants, strict=False):
         if options.only and number not in options.only:
             continue
