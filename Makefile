@@ -114,7 +114,7 @@ $(VENV)/mutants: tests/mutants.lock $(STAMP)
 	@rm -rf $@
 	@$(INSTALL) --require-hashes --target $@ -r tests/mutants.lock
 
-mutants: $(VENV)/mutants  ## plant 300 seeded faults in a copy of the code, and print those that the tests miss
+mutants: $(VENV)/mutants  ## plant 375 seeded faults in a copy of the code, and print those that the tests miss
 	TMPDIR=$(IN_MEMORY_FOR_PROGRAMS) PYTHONPATH=$(abspath $<) $(BIN)/python -m tests.mutants $(MUTANTS)
 
 simulate: $(STAMP)  ## play whole clusters under faults, a seed a history

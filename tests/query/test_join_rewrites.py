@@ -152,6 +152,22 @@ def test_an_attempt_reads_no_document_of_a_large_range(shops, own):
     assert found.documents == plain.documents
 
 
+def test_an_attempt_ends_within_the_many_matches_of_one_value(shops):
+    joined = "customers c JOIN orders o ON c.id = o.total JOIN (VALUES ('paid')) v (s) ON v.s = o.status"
+    found, plain = compared(shops[1], f"SELECT c.id FROM {joined} LIMIT 1")
+    assert plain.documents < found.documents < plain.documents + 2 * narrowed_join.BUDGET_DOCUMENTS_MIN
+
+
+@pytest.mark.parametrize(
+    ("source", "is_partiql"),
+    [("LATERAL (SELECT o.total AS n)", False), ("[{'n': o.total}]", True), ("[{'n': @o.total}]", True)],
+)
+def test_a_source_that_reads_the_first_table_does_not_lead(driver, source, is_partiql):
+    text = f"SELECT o.id FROM orders o JOIN {source} v ON o.id = v.n"
+    found, _ = compared(driver, text, is_partiql=is_partiql)
+    assert len(found.answer[0]) >= 11
+
+
 @pytest.mark.parametrize("tail", ["", "LIMIT 30", "ORDER BY o.created DESC LIMIT 30", ADMIN])
 def test_a_later_attempt_continues_the_rows(shops, monkeypatch, tail):
     monkeypatch.setattr(narrowed_join, "BUDGET_DOCUMENTS_MIN", 4)
@@ -164,6 +180,7 @@ def test_a_later_attempt_continues_the_rows(shops, monkeypatch, tail):
     [
         "c.email IS NULL",
         "c.email = 'c7' OR o.id = 1",
+        "c.email = 'c7' OR c.email IS NULL",
         "coalesce(c.email, 'c7') = 'c7'",
         "c.id NOT IN (SELECT 1 WHERE false)",
     ],
@@ -216,8 +233,10 @@ def conflicts(driver, text, table, row):
     return isinstance(driver.one(command), Refused)
 
 
-def test_an_update_from_values_conflicts_only_with_its_rows(driver):
-    text = "UPDATE orders o SET total = 1 FROM (VALUES (5), (6), (700)) v (id) WHERE o.id = v.id"
+@pytest.mark.parametrize("absent", [0, 2 * narrowed_join.BUDGET_DOCUMENTS_MIN])
+def test_an_update_from_values_conflicts_only_with_its_rows(driver, absent):
+    values = ", ".join(f"({n})" for n in (5, 6, 700, *range(-absent, 0)))
+    text = f"UPDATE orders o SET total = 1 FROM (VALUES {values}) v (id) WHERE o.id = v.id"
     rows = [order(n, 30) | {"total": 99} for n in (9, 900, 5, 700)]
     assert [conflicts(driver, text, "orders", each) for each in rows] == [False, False, True, True]
 

@@ -115,6 +115,13 @@ def test_a_page_after_a_row_reads_its_rows_only(shops):
     assert found.documents <= 40
 
 
+def test_min_and_max_skip_the_rows_that_tie(shops):
+    text = "SELECT MIN(status), MAX(status) FROM t"
+    found = run(shops[1], text, **POSTGRES)
+    assert found.answer == plain(shops[1], text, **POSTGRES).answer
+    assert found.documents <= 80
+
+
 def test_a_large_offset_reads_its_rows_only(shops, monkeypatch):
     monkeypatch.setattr(ordered_reading, "ORDERED_KEYS_MIN", 60)
     found = run(shops[1], "SELECT id FROM t ORDER BY id LIMIT 5 OFFSET 125", **POSTGRES)

@@ -140,6 +140,8 @@ def test_a_subquery_that_locks_reads_few_rows(drivers, text):
         "SELECT * FROM (SELECT * FROM t WHERE n <> 0) x JOIN t ON 1 / x.n = t.id AND t.id = 1",
         "SELECT * FROM (SELECT n FROM t WHERE n <> 0 UNION ALL SELECT 5) x WHERE 1 / n = 1",
         f"SELECT * FROM {BOTH} LIMIT -1",
+        f"SELECT count(*) FROM {BOTH} LIMIT 1",
+        f"SELECT DISTINCT c FROM {BOTH} LIMIT 3",
         "SELECT * FROM (SELECT * FROM t ORDER BY id LIMIT 5) x WHERE c = 3",
         "SELECT * FROM (SELECT id, row_number() OVER (ORDER BY id) FROM t) x WHERE id = 9",
         "SELECT * FROM (SELECT count(*) AS k, 1 AS one FROM t) x WHERE one = 2",

@@ -24,6 +24,11 @@ def test_a_reference_to_a_missing_document_is_refused(replica):
     assert (outcome.reason, outcome.rule) == ("constraint-violation", "references")
 
 
+def test_the_first_of_two_dangling_references_is_reported(replica):
+    outcome = refused(*replica.apply(replica.write(("first", {"tows": "x"}), ("second", {"tows": "y"}))))
+    assert "'first'" in outcome.detail
+
+
 def test_references_within_a_block_and_to_earlier_blocks_are_imported(replica):
     committed(*replica.apply(replica.write(("a", {"tows": "b"}), ("b", {}))))
     committed(*replica.apply(replica.write(("c", {"tows": "a"}))))
