@@ -20,6 +20,10 @@ STATEMENTS = (
     "CREATE TABLE task (id int PRIMARY KEY, urgency urgency, took interval, host inet, note text)",
     "INSERT INTO task VALUES (1, 'high', '10 days', '10.0.0.1', 'a  b'), (2, 'low', '2 days', NULL, NULL)",
     "INSERT INTO task (id, urgency) VALUES (3, NULL), (4, 'medium')",
+    "CREATE TABLE bill (id int PRIMARY KEY)",
+    "INSERT INTO bill VALUES (1), (2), (3), (4)",
+    "ALTER TABLE bill ADD state text DEFAULT 'open', ADD credit int DEFAULT 111",
+    "UPDATE bill SET state = 'done' WHERE id = 2",
 )
 
 
@@ -102,6 +106,23 @@ def test_an_enum_has_the_order_of_its_labels(node, query, keys):
 def test_an_order_that_the_stored_texts_lack_is_refused(node, query):
     for path in ("task", "task/csv"):
         assert node.ask("GET", f"{PAGES}/tables/{path}?{query}").status == 400
+
+
+@pytest.mark.parametrize(
+    ("query", "keys", "total"),
+    [
+        ("sort=state", "2134", "444"),
+        ("field=state&value=open", "134", "333"),
+        ("field=state&comparison=contains&value=pe", "134", "333"),
+        ("field=state&comparison=has+a+value", "1234", "444"),
+        ("field=credit&comparison=at+least&value=100", "1234", "444"),
+    ],
+)
+def test_initial_values_are_filtered_sorted_and_summed(node, query, keys, total):
+    page = opened(node, f"{PAGES}/tables/bill?{query}&total=credit")
+    assert "".join(re.findall('data-key="(.*?)"', page)) == keys
+    assert re.search(rf"\b{total}\b", page)
+    assert opened(node, f"{PAGES}/tables/bill/csv?{query}").count("open") == 3
 
 
 @pytest.mark.asyncio
