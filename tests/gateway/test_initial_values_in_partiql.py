@@ -7,9 +7,11 @@ from decimal import Decimal
 import psycopg
 import pytest
 import sqlalchemy
+from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from stele.client import Invalid, TrustPolicy, verify_query_receipt
+from stele.client import BlockingClient, Invalid, TrustPolicy, verify_query_receipt
 from stele.format.limits import TRANSACTION_ROWS_MAX
+from stele.format.note import SigningKey
 from stele.query.syntax.tokens import PERMISSIVE
 from tests.gateway.test_definition_steps import define
 from tests.node.conftest import node  # noqa: F401
@@ -194,6 +196,16 @@ def test_sqlalchemy_is_refused_alike(database):
     with engine.connect() as connection, pytest.raises(sqlalchemy.exc.DatabaseError, match="initial value"):
         connection.execute(sqlalchemy.table("hz", sqlalchemy.column("state")).select()).all()
     engine.dispose()
+
+
+@pytest.mark.parametrize("verifies", [False, True])
+def test_a_signed_statement_is_refused_alike(database, sql, ledger, stele_policy, verifies):
+    trust = TrustPolicy.parse(stele_policy) if verifies else None
+    with BlockingClient(database.endpoint, trust=trust) as client:
+        signed = client.ledger(database.name, signer=SigningKey("ada", Ed25519PrivateKey.generate()))
+        assert answered(signed, WRITES[:3]) == {}
+        sql(STORE)
+        assert [len(signed.query(each)) for each in WRITES[:3]] == [0, 2, 3]
 
 
 def test_qldbs_drivers_are_refused_alike(node):  # noqa: F811
