@@ -57,6 +57,9 @@ READS = {
     "SELECT VALUE x.state FROM (SELECT * FROM hz) x WHERE x.id = 1": ["open"],
     "WITH q AS (SELECT t.* FROM hz t) SELECT VALUE SUM(credit) FROM q": [15],
     "SELECT VALUE SUM(credit) FROM (SELECT * FROM hz UNION ALL SELECT * FROM hz) x": [30],
+    "SELECT * FROM hz UNION ALL SELECT * FROM hz ORDER BY state DESC, id LIMIT 1": [
+        {"id": 1, "n": 1, "state": "open", "credit": 5, "more": {"a": 1}, "tags": [{"a": 1}]}
+    ],
     "SELECT VALUE d.state FROM hz t LET t AS d WHERE id = 1": ["open"],
     "SELECT VALUE COLL_SUM(g[*].t.credit) FROM hz t GROUP BY n > 0 GROUP AS g": [15],
     "SELECT t.state EXCLUDE t.n FROM hz t WHERE id = 1": [{"state": "open"}],
