@@ -185,6 +185,22 @@ def test_prune_keeps_the_last_sound_base(site, damage):
     succeeds(site.stele("backup", "verify", site.place))
 
 
+def test_prune_does_not_take_a_diverged_history_for_the_heir_of_a_damaged_base(site):
+    archive(site, "shared")
+    rehearsal = site.restore()
+    archive(site, "real", whole=True)
+    older, newer = (each.backup for each in site.chains()[0].bases)
+    file = site.place / "archive/bases" / newer.path_of(max(newer.files, key=lambda each: each.size_bytes))
+    file.write_bytes(file.read_bytes()[::-1])
+    site.replace_by(rehearsal)
+    archive(site, "a test payment")
+    before = files_in(site.place)
+    assert site.stele("backup", "prune", site.place, "--keep-days", 0).code == 6
+    assert files_in(site.place) == before
+    restored = site.new_node().restore(site.place, "--log-key-only", "--backup", older.id)
+    assert restored.documents() == ["real", "shared"]
+
+
 def test_the_archiver_replaces_a_base_that_was_deleted(site, monkeypatch):
     monkeypatch.setattr(follow, "BASE_LOOKUP_S", 0.0)
     follower = site.follow()

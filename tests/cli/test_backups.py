@@ -309,6 +309,20 @@ def test_files_are_restored_together_and_a_failure_stops_the_others(backups, tmp
     assert (ended, [*(tmp_path / "data").iterdir()]) == ([], [])
 
 
+def test_a_restore_reports_each_byte_and_never_in_two_threads_at_once(backups, tmp_path) -> None:
+    repository, done = Repository(str(backups)), 0
+    newest = repository.get(None)
+
+    def progress(size_bytes):
+        nonlocal done
+        before = done
+        time.sleep(0.02)
+        done = before + size_bytes
+
+    restore(repository, newest, tmp_path / "data", progress)
+    assert done == newest.size_bytes
+
+
 def test_two_restores_do_not_mix_their_files(stele: Stele, backups: Path, tmp_path: Path) -> None:
     part = tmp_path / "data" / "restoring"
     part.mkdir(parents=True)

@@ -151,6 +151,12 @@ def test_a_statement_that_needs_no_initial_value_is_answered(sql, ledger, indexe
     assert answered(ledger, expected) == expected
 
 
+def test_a_column_with_capitals_can_be_tested_for_absence(sql, ledger):
+    sql('ALTER TABLE hz ADD "dueDays" int DEFAULT 30')
+    tested = 'SELECT VALUE id FROM hz WHERE "dueDays" IS MISSING'
+    assert answered(ledger, [tested, 'SELECT "dueDays" FROM hz']) == {tested: [1, 2, 3]}
+
+
 def test_the_past_has_the_initial_values_of_its_block(sql, stele_blocking_ledger):
     ledger, text = stele_blocking_ledger, "SELECT VALUE COUNT(*) FROM hz {} WHERE state IS NULL"
     sql("CREATE TABLE hz (id int PRIMARY KEY); INSERT INTO hz VALUES (1)")

@@ -100,6 +100,7 @@ def test_an_enum_has_the_order_of_its_labels(node, query, keys):
         "sort=took",
         "sort=host",
         "field=took&comparison=at+least&value=P3D",
+        "field=took&comparison=at+most&value=P3D",
         "field=urgency&comparison=at+least&value=middle",
     ],
 )
