@@ -39,7 +39,7 @@ from stele.query.values.projection import WHOLE, Paths, Projection, below
 from stele.query.values.ranges import Range
 from stele.query.values.static_types import CHANGE
 from stele.rules.index_layout import Layout, layout_of
-from stele.rules.initial_values import initial_values, with_initials
+from stele.rules.initial_values import initial_values, with_unseen
 from stele.rules.sql import Sql
 from stele.rules.table import TableEntry
 from storage.limits import INDEX_VALUES_SIZE_BYTES_MAX
@@ -64,7 +64,7 @@ def entry_of(past: Past, reader: Reader, *, by_label: bool) -> TableEntry | None
     entry = reader.read(PastDeclaration(past.table, past, by_label)).entry
     if entry is None or by_label:  # PostgreSQL's dialect reads filled documents.
         return entry
-    return replace(entry, declaration=with_initials(entry.declaration, entry.sql))
+    return replace(entry, declaration=with_unseen(entry.declaration, entry.sql))
 
 
 class _Source(NamedTuple):
@@ -187,8 +187,10 @@ class Tables(dict[str | Past, Documents]):
             reader.expect(INDEX_FIRST_PAGE_ROWS)
             found.expect = reader.expect
             found.count_up_to = indexes.count_up_to if wanted.past is None else None
-            # A search by bytes would skip the documents that have only initial values.
-            found.containing = reader.containing if self._prefers_speed and not initial_values(sql) else None
+            # A search by bytes would skip documents with initial values, and those that PartiQL refuses.
+            is_labelled = not self._fills and sql is not None and any(each.label for each in sql.columns)
+            may_search = self._prefers_speed and not initial_values(sql) and not is_labelled
+            found.containing = reader.containing if may_search else None
         if self._prefers_speed:
             found.in_any_order, reader.has_read_set = reader.in_any_order, False
         if self._prefers_speed and not found.is_large:  # Else a hash table may not fit in memory.

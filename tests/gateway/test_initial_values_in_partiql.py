@@ -1,4 +1,4 @@
-"""PartiQL refuses to read a column by name in a document that has only its initial value."""
+"""PartiQL refuses to read a column by its label, or in a document that has only its initial value."""
 
 # ruff: noqa: S608
 
@@ -192,11 +192,37 @@ def test_no_receipt_is_made_but_that_of_an_older_client_verifies(ledger, stele_p
     for cosigned in (False, True):
         with pytest.raises(Invalid, match="initial value"):
             ledger.query_receipt(text, cosigned=cosigned)
-    monkeypatch.setattr("stele.complete.statement.with_initials", lambda declaration, sql: declaration)
+    monkeypatch.setattr("stele.complete.statement.with_unseen", lambda declaration, sql: declaration)
     text += " AND n < 9"  # Its plan is not cached.
     report = verify_query_receipt(ledger.query_receipt(text), TrustPolicy.parse(stele_policy))
     assert report.rows == [5]
     assert any("initial value" in each for each in report.rows.warnings)
+
+
+@pytest.mark.parametrize(
+    ("change", "stored"),
+    [
+        ("ALTER TABLE r RENAME old TO word", "old"),
+        ("ALTER TABLE r RENAME old TO gone; ALTER TABLE r ADD word text; UPDATE r SET word = gone", None),
+        (
+            "ALTER TABLE r ADD word text; UPDATE r SET word = 'x'; ALTER TABLE r DROP word; "
+            "ALTER TABLE r ADD word text; UPDATE r SET word = old",
+            "word_2",
+        ),
+    ],
+)
+def test_a_label_is_refused_with_the_stored_name(sql, stele_blocking_ledger, change, stored):
+    sql("CREATE TABLE r (id int PRIMARY KEY, old text); INSERT INTO r VALUES (1, 'open')")
+    sql(change)
+    for statement, rows in {
+        "SELECT VALUE id FROM r WHERE {} = 'open'": [1],
+        "SELECT VALUE COUNT(t.{}) FROM r t": [1],
+        "DELETE FROM r WHERE {} IS NULL": [],
+    }.items():
+        if stored is not None:
+            with pytest.raises(Invalid, match=f"write {stored}"):
+                stele_blocking_ledger.query(statement.format("word"))
+        assert stele_blocking_ledger.query(statement.format(stored or "word")) == rows
 
 
 @pytest.mark.usefixtures("ledger")

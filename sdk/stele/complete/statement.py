@@ -13,7 +13,7 @@ from stele.query.plan.statement import Plan, plan
 from stele.query.syntax import tree
 from stele.query.syntax.schema import Index
 from stele.query.values.model import Value
-from stele.rules.initial_values import with_initials
+from stele.rules.initial_values import with_unseen
 from stele.rules.table import IndexDefinition, TableEntry
 
 STATEMENTS_CACHED_MAX = 64
@@ -68,7 +68,7 @@ class Statement:
         }
         # A receipt has permissive rules, and its rows are those of the stored documents.
         declarations = {
-            each.name: with_initials(each.declaration, None if permissive else each.sql) for each in entries
+            each.name: with_unseen(each.declaration, None if permissive else each.sql) for each in entries
         }
         self._plan = partial(
             plan,

@@ -33,15 +33,26 @@ def initial_values(sql: Sql | None) -> Mapping[str, Any]:
         raise RuleBroken("malformed", "an initial value is not JSON") from None
 
 
-class WithInitials(Declaration, frozen=True):
-    """A declaration that names its fields with initial values, for PartiQL's plans. It is never stored."""
-
-    initials: frozenset[str] = frozenset()
+Unseen = frozenset[tuple[str, str]]
+"""Names under which PartiQL may miss a column's value, each with the column's stored name."""
 
 
-def with_initials(declaration: Declaration | None, sql: Sql | None) -> Declaration | None:
-    names = frozenset(initial_values(sql))
-    return WithInitials(**asdict(declaration), initials=names) if declaration and names else declaration
+class WithUnseen(Declaration, frozen=True):
+    """A declaration for PartiQL's plans. It is never stored."""
+
+    unseen: Unseen = frozenset()
+
+
+def with_unseen(declaration: Declaration | None, sql: Sql | None) -> Declaration | None:
+    """Add the columns with initial values, and the labels that name no declared field."""
+    if declaration is None or sql is None:
+        return declaration
+    stored = {folded(each.name) for each in declaration.fields}
+    unseen = {
+        (each.label, each.name) for each in sql.columns if each.label and folded(each.label) not in stored
+    }
+    unseen |= {(each, each) for each in initial_values(sql)}
+    return WithUnseen(**asdict(declaration), unseen=frozenset(unseen)) if unseen else declaration
 
 
 def filled(sql: Sql | None, payload: bytes) -> bytes:

@@ -73,7 +73,7 @@ from stele.format.errors import InvalidName
 from stele.format.names import check_document_key
 from stele.query.syntax.tokens import DEFINING, first_word, may_change
 from stele.rules.declaration import Declaration
-from stele.rules.initial_values import with_initials
+from stele.rules.initial_values import with_unseen
 from stele.wire.documents import TransactionPage
 from stele.wire.ledgers import TableInfo, TableList
 from stele.wire.transactions import (
@@ -712,7 +712,7 @@ class Transaction:
             return None
         path, query = table_path(self._ledger_path, table), {"as_of_seq": str(self.read_seq)}
         info = (await self._request(Request("GET", path, query), _whole)).decode(TableInfo)
-        return with_initials(info.declaration, info.sql)
+        return with_unseen(info.declaration, info.sql)
 
     async def _proved(self, table: str, key: str, shown: dict[str, Any] | None) -> dict[str, Any] | None:
         """Return a document's content as this transaction sees it, or None if it is absent.

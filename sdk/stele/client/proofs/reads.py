@@ -31,7 +31,7 @@ from stele.client.transport.response import Answer
 from stele.client.trust.memory import Remembered
 from stele.client.trust.policy import Guard, forget_hint
 from stele.rules.declaration import Declaration
-from stele.rules.initial_values import with_initials
+from stele.rules.initial_values import with_unseen
 from stele.rules.revision_types import revision_declaration
 from stele.rules.table import TableEntry
 from stele.rules.value_types import declared_types
@@ -154,7 +154,7 @@ class ProvedReads:
         A proved absence is returned as a NotFound, not raised.
         """
         found, table = await self._get_with_table(path, query, asked, floor)
-        return found, with_initials(table.declaration, table.entry.sql if table.entry else None)
+        return found, with_unseen(table.declaration, table.entry.sql if table.entry else None)
 
     async def _get_with_table(
         self, path: str, query: dict[str, str], asked: Question, floor: Floor

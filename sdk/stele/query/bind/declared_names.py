@@ -173,8 +173,8 @@ def _path(node: Name, holder: Variable, type_: Type) -> Path:
 
 
 def _within(holder: Type, step: Node) -> Node:
-    """Give a path step the type of the object that it reads, if that has initial values."""
-    return replace(step, inferred=holder) if holder.initials and not isinstance(step, Each) else step
+    """Give a path step the type of the object that it reads, if PartiQL may miss values in it."""
+    return replace(step, inferred=holder) if holder.unseen and not isinstance(step, Each) else step
 
 
 def _levels(scope: Scope) -> Iterator[tuple[Sequence[Variable], Sequence[Variable]]]:

@@ -117,8 +117,8 @@ def row(fields: dict[str, Type], spread: Sequence[Type] = ()) -> Type:
     """The type of a row with `fields`. `spread` are the objects that `x.*` expanded into it."""
     is_closed = all(each.is_closed for each in spread)
     is_declared = not is_closed and all(each.knows_fields for each in spread)
-    initials = frozenset([name for each in spread for name in each.initials])
-    return Type("OBJECT", is_declared=is_declared, fields=fields, is_closed=is_closed, initials=initials)
+    unseen = frozenset([name for each in spread for name in each.unseen])
+    return Type("OBJECT", is_declared=is_declared, fields=fields, is_closed=is_closed, unseen=unseen)
 
 
 def of_cast(node: Cast, operand: Type) -> Type:

@@ -23,7 +23,7 @@ from stele.query.syntax.tree import Node
 from stele.query.values.names import fold
 from stele.query.values.static_types import ANY, BOOL, CHANGE, INT, STRING, Type, of_declaration
 from stele.rules.declaration import quoted
-from stele.rules.initial_values import WithInitials
+from stele.rules.initial_values import WithUnseen
 
 _Columns = tuple[tree.Column, ...] | tree.Star | tree.OnlyValue | tree.Pivot
 _Write = TypeVar("_Write", tree.Insert, tree.Update, tree.Delete)
@@ -98,10 +98,10 @@ class _StatementBinder:
         past = self._past_tables.get(table or "")
         if past is not None and past.is_changes:
             return CHANGE
-        if isinstance(declaration, WithInitials) and not (past and past.is_history):
+        if isinstance(declaration, WithUnseen) and not (past and past.is_history):
             tested = self._binder.mistakes.optional_names
-            initials = frozenset([each for each in declaration.initials if fold(each) not in tested])
-            found = structs.replace(found, initials=initials)
+            unseen = frozenset([each for each in declaration.unseen if fold(each[0]) not in tested])
+            found = structs.replace(found, unseen=unseen)
         if past is None or not (past.is_history or past.is_committed):
             return found
         return Type("OBJECT", fields={"data": found, "metadata": _METADATA})
@@ -129,7 +129,7 @@ class _StatementBinder:
         if table is None:
             node = replace(node, expression=self.expressions.bound(node.expression, scope.for_source(node)))
         elements = rows_of(node.expression) if table is None else self._documents(table)
-        if elements.initials and not node.unpivot:
+        if elements.unseen and not node.unpivot:
             node = replace(node, inferred=elements)
         first, *others = variables(node, scope.width)
         return node, [
@@ -398,5 +398,5 @@ def _excluding(scope: Scope, paths: Sequence[tree.Path]) -> Scope:
                     for name, type_ in each.type.fields.items()
                     if isinstance(step, tree.Field) and not step.name.matches(name)
                 }
-                own[place] = replace(each, type=Type("OBJECT", fields=kept, initials=each.type.initials))
+                own[place] = replace(each, type=Type("OBJECT", fields=kept, unseen=each.type.unseen))
     return replace(scope, levels=(tuple(own), *scope.levels[1:])) if paths else scope

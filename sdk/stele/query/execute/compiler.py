@@ -347,8 +347,8 @@ class Compiler:
         return found if self.strict is None else self.strict.field(found, slots, node)
 
     def after_reading(self, step: Node, holder: Variable, then: Evaluate, scope: Scope) -> Evaluate:
-        """Wrap `then` to fail first if `step` means a column of `holder` that has only its initial value."""
-        if holder.source is None or not holder.source.inferred.initials:
+        """Wrap `then` to fail first if `step` means a column of `holder` whose value PartiQL misses."""
+        if holder.source is None or not holder.source.inferred.unseen:
             return then
         read = self._step(replace(step, inferred=holder.source.inferred), scope, nothing)
         return lambda row: (read(plain(row[holder.slot]), row), then(row))[1]
@@ -363,7 +363,7 @@ class Compiler:
             name, holder = node.steps[0].name, scope.variable(node.root)
             if holder is None:
                 raise self.binder.wrong(not_grouped(name), name)
-            if len(node.steps) == 1 and self.strict is None and not node.steps[0].inferred.initials:
+            if len(node.steps) == 1 and self.strict is None and not node.steps[0].inferred.unseen:
                 self._slot(holder.slot)
                 return resolved_field(holder, name, dead_end)
         if isinstance(node.root, Name) and isinstance(node.steps[0], Field):

@@ -313,21 +313,26 @@ def index_step(binder: Binder, node: Index, key: Evaluate, dead_end: DeadEnd) ->
 
 
 def stored_only(binder: Binder, node: Node, step: Step) -> Step:
-    """Wrap a path step to fail where it would take a column's initial value for MISSING."""
-    columns = {each: each for each in node.inferred.initials}
+    """Wrap a path step to fail where it would take a renamed column, or an initial value, for MISSING."""
+    reasons = {name: _why_unseen(name, stored) for name, stored in node.inferred.unseen}
 
     def checked(value: Value, row: Row) -> Value:
         found = step(value, row)
-        if found is MISSING and type(value) is dict and (column := step(columns, row)) is not MISSING:
-            raise binder.failed(
-                f"a document lacks column {quoted(column)}, whose initial value PartiQL does not see. Use "
-                f"PostgreSQL's dialect, or test the column with IS MISSING, or {STORE_INITIAL}, for at most "
-                f"{TRANSACTION_ROWS_MAX:,} rows at a time",
-                node,
-            )
+        if found is MISSING and type(value) is dict and (reason := step(reasons, row)) is not MISSING:
+            raise binder.failed(reason, node)
         return found
 
-    return checked if columns else step
+    return checked if reasons else step
+
+
+def _why_unseen(name: str, stored: str) -> str:
+    if name != stored:
+        return f"PartiQL knows column {quoted(name)} only by its stored name: write {quoted(stored)}"
+    return (
+        f"a document lacks column {quoted(name)}, whose initial value PartiQL does not see. Use "
+        f"PostgreSQL's dialect, or test the column with IS MISSING, or {STORE_INITIAL}, for at most "
+        f"{TRANSACTION_ROWS_MAX:,} rows at a time"
+    )
 
 
 def followed(node: Path, root: Evaluate, steps: Sequence[Step], absent: Value) -> Evaluate:

@@ -542,7 +542,7 @@ class QueryPlanner:
                     overloads.check_at(self.binder, node, check_one_type, column)
             return combine(node.operator, lefts, rights, keep_all=node.keep_all, key=key)
 
-        source = Source(node, inferred=row_type) if row_type.initials else None
+        source = Source(node, inferred=row_type) if row_type.unseen else None
         inner = scope.nested().bound(Variable("_1", scope.width, source=source))
         own = Name("_1", True, text="_1")
         names = [Name(name, True, text=name) for name in names_of_columns]

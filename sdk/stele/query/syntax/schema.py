@@ -12,7 +12,7 @@ from stele.format.limits import NAME_LENGTH_MAX
 from stele.query.syntax.tokens import RESERVED
 from stele.query.values.indexed import Contents
 from stele.rules.declaration import Declaration, folded
-from stele.rules.initial_values import initials_among, with_initials
+from stele.rules.initial_values import initials_among, with_unseen
 from stele.rules.sql import NO_SQL, Sql
 from stele.rules.sql_fields import with_sql_types
 from stele.rules.table import TableEntry
@@ -112,9 +112,9 @@ class Table(msgspec.Struct, frozen=True, array_like=True, cache_hash=True):
 
     @property
     def typed_declaration(self) -> Declaration | None:
-        """The declaration with the types and the columns with initial values that only `sql` names."""
+        """The declaration with the types, labels and initial values that only `sql` names."""
         sql = self.entry.sql
-        return self.declaration and with_initials(with_sql_types(self.declaration, sql), sql)
+        return self.declaration and with_unseen(with_sql_types(self.declaration, sql), sql)
 
     @property
     def sql(self) -> Sql:

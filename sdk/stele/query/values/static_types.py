@@ -16,6 +16,7 @@ from stele.query.values.model import Value, as_text, as_time, is_known, is_numbe
 from stele.query.values.timestamps import EPOCH_NS, Timestamp
 from stele.rules.declaration import PRECISION_MAX, Declaration, Field
 from stele.rules.documents import DECLARATIONS_CACHED
+from stele.rules.initial_values import Unseen
 
 NUMBERS = frozenset(("INT", "FLOAT", "DECIMAL"))
 TIMES = frozenset(("DATE", "TIMESTAMP"))
@@ -52,8 +53,8 @@ class Type(msgspec.Struct, frozen=True):
     is_closed: bool = False
     """The object has no further fields."""
 
-    initials: frozenset[str] = frozenset()
-    """The fields with initial values, which must be present if they are read by name."""
+    unseen: Unseen = frozenset()
+    """These fields must be present if they are read by name."""
 
     items: Type | None = None
     text: str | None = None

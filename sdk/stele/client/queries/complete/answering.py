@@ -32,7 +32,7 @@ from stele.complete.trial import Proved, Trial
 from stele.query.errors import QueryError
 from stele.query.syntax.schema import quoted
 from stele.query.values.model import Value
-from stele.rules.initial_values import with_initials
+from stele.rules.initial_values import with_unseen
 from stele.rules.table import TableEntry
 from stele.verify.entry import Moment
 from stele.verify.limits import RECEIPT_SIZE_BYTES_MAX
@@ -268,7 +268,7 @@ class Answering:
         moment = Moment(seq=self.proofs[0].index.checkpoint.size - 1)
         exists, data, declaration = await self._documents.look(table, key, moment, "snapshot")
         entry = statement.entries[table]
-        if not exists or declaration != with_initials(entry.declaration, entry.sql):
+        if not exists or declaration != with_unseen(entry.declaration, entry.sql):
             raise _Outdated
         return None if data is None else msgspec.json.encode(data)
 
