@@ -100,10 +100,8 @@ async def _load(ledger: Ledger, table: str, rows: Iterable[dict[str, object]]) -
 
 
 async def load(ledger: Ledger, table: str, rows: Iterable[tuple[str, dict[str, object]]]) -> None:
-    """Load rows with their keys. Raises BenchmarkError."""
-    loaded = await ledger.bulk((BulkLine(key=key, data=row) for key, row in rows), table=table)
-    if loaded.refused:
-        raise BenchmarkError(f"{loaded.refused} rows of {table} were refused: {loaded.refusals[0]}")
+    """Load rows with their keys. Raises LinesRefused."""
+    await ledger.bulk((BulkLine(key=key, data=row) for key, row in rows), table=table)
 
 
 def pgbench() -> Path | None:

@@ -9,6 +9,7 @@ from bench.scans import command, events, loading
 from bench.scans.figures import Figures
 from bench.scans.queries import QUERIES
 from bench.scans.timing import attempt
+from stele.client import LinesRefused
 from tests.benchmarks.running import bench, cells
 
 GROUPED_SUM, FILTER, HISTORY = (QUERIES[each].case for each in ("sum", "filter", "history"))
@@ -59,7 +60,7 @@ def test_only_a_complete_store_is_kept_and_it_gives_the_right_answers(tmp_path, 
     monkeypatch.setattr("bench.limits.REST_S", 0.25)
     with monkeypatch.context() as patch:
         patch.setattr(loading, "events", with_a_bad_time)
-        with pytest.raises(BenchmarkError, match="1 events were refused"):
+        with pytest.raises(LinesRefused):
             measured("load")
     first = measured("load,queries")
     assert f"{THIS}: loading" in first

@@ -230,10 +230,10 @@ def keep_logs(host: Host) -> None:
     files, timer = "/etc/stele/rotate-audit", "/etc/systemd/system/stele-rotate@audit.timer.d"
     host.run(
         f"cp -p /etc/stele/admin.token {files}.token; stele policy make books -o {files}.policy; "
-        f"chown stele: {files}.*; "
+        f"openssl rand -hex 32 > {files}.secret; chmod 600 {files}.secret; chown stele: {files}.*; "
         f"printf '%s\\n' STELE_ENDPOINTS=$STELE_ENDPOINTS 'ROTATE=audit --by year' > {files}.env; "
-        "printf '%s\\n' STELE_ENDPOINTS=$STELE_ENDPOINTS 'RECEIVER=audit --series' > "
-        "/etc/stele/receiver-a.env"
+        "printf '%s\\n' STELE_ENDPOINTS=$STELE_ENDPOINTS 'RECEIVER=audit --series' "
+        f"STELE_RECEIVER_KEY_SECRET_FILE={files}.secret > /etc/stele/receiver-a.env"
     )
     assert "UTC" in host.run("systemctl show -P TimersCalendar stele-rotate@audit.timer")
     host.run(f"mkdir {timer}; printf '{SOON}' > {timer}/soon.conf; systemctl daemon-reload")

@@ -146,18 +146,18 @@ def test_backups_need_no_right_to_delete(s3, appender, books, tmp_path, monkeypa
     assert restored(place, tmp_path / "restored")
 
 
-def test_prune_needs_no_right_to_read_files(s3, books, monkeypatch):
+def test_prune_deletes_nothing_if_it_may_not_read_what_stays(s3, books, monkeypatch):
     place = f"s3://{s3.bucket}/backups"
     for key in "ab":
         books.put("postings", key, {})
         run("backup", "create", place)
-    newest = backup_ids(place)[-1]
+    before = s3.contents()
     (folder,) = {key.split("/")[1] for key, _, _ in s3.contents() if ".sst" in key}
     use_account(
         monkeypatch, s3.account("pruner", ("Deny", "s3:GetObject", f"{s3.bucket}/backups/{folder}/*"))
     )
-    run("backup", "prune", place, "--keep", 1)
-    assert backup_ids(place) == [newest]
+    assert stele("backup", "prune", place, "--keep", 1).code == 1
+    assert s3.contents() == before
 
 
 @pytest.mark.parametrize("versioning", [None, "Enabled", "Suspended"])
