@@ -64,6 +64,19 @@ READS = {
     "SELECT VALUE COLL_SUM(g[*].t.credit) FROM hz t GROUP BY n > 0 GROUP AS g": [15],
     "SELECT t.state EXCLUDE t.n FROM hz t WHERE id = 1": [{"state": "open"}],
     "SELECT VALUE SUM(r.data.credit) FROM _ql_committed_hz r": [15],
+    "SELECT VALUE SUM(credit) FROM hz h, loose l WHERE l.credit IS MISSING": [15],
+    "SELECT VALUE SUM(a.credit) FROM hz a, hz b WHERE b.id = 3 AND b.credit IS NOT MISSING": [15],
+    "SELECT VALUE SUM(credit) FROM hz WHERE hz.address.credit IS MISSING": [15],
+    "SELECT VALUE SUM(credit) FROM hz WHERE EXISTS (SELECT 1 FROM loose WHERE credit IS MISSING)": [15],
+    "SELECT VALUE SUM(credit) FROM hz WHERE 1 IN (SELECT 1 FROM loose l WHERE l.credit IS MISSING)": [15],
+    "SELECT VALUE SUM(t.credit) FROM hz t WHERE 1 IN (SELECT 1 FROM loose t WHERE t.credit IS MISSING)": [15],
+    "SELECT VALUE SUM(credit) FROM hz WHERE 1 IN (SELECT 1 FROM hz WHERE credit IS NOT MISSING)": [15],
+}
+
+AS_VALUES = {
+    "SELECT VALUE SUM(x.credit) FROM {}[*] x": [15],
+    "SELECT VALUE SUM(c) FROM {}[*].credit c": [15],
+    "SELECT VALUE SUM(credit) FROM ({0} UNION ALL {0}) x": [30],
 }
 
 WRITES = [
@@ -121,6 +134,15 @@ def test_a_read_fails_until_the_values_are_stored(sql, ledger, hint, indexes):
     assert answered(ledger, reads) == reads
 
 
+@pytest.mark.parametrize("hint", ["", PERMISSIVE])
+def test_the_table_is_a_value_only_as_a_subquery(sql, ledger, hint):
+    direct = [hint + each.format("hz") for each in AS_VALUES]
+    advised = {hint + each.format("(SELECT * FROM hz)"): rows for each, rows in AS_VALUES.items()}
+    assert answered(ledger, [*direct, *advised]) == {}
+    sql(STORE)
+    assert answered(ledger, [*direct, *advised]) == advised
+
+
 def test_a_write_that_reads_the_column_changes_nothing(sql, ledger):
     before = ledger.table("hz").read_seq
     assert answered(ledger, WRITES) == {}
@@ -142,6 +164,11 @@ def test_a_statement_that_needs_no_initial_value_is_answered(sql, ledger, indexe
         "SELECT VALUE id FROM hz WHERE state IS MISSING OR state = 'open'": [1, 2],
         "SELECT VALUE SUM(credit) FROM hz t WHERE t['credit'] IS NOT MISSING": [5],
         "SELECT VALUE id FROM hz WHERE (CASE WHEN STATE IS MISSING THEN 1 ELSE state END) IS INT": [1, 2],
+        "SELECT VALUE x.id FROM (SELECT * FROM hz) x WHERE x.state IS MISSING OR x.state = 'a'": [1, 2],
+        "SELECT VALUE r.data.id FROM _ql_committed_hz r WHERE r.data.state IS MISSING": [1, 2],
+        "SELECT VALUE id FROM hz h WHERE EXISTS (SELECT 1 FROM loose WHERE h.state IS MISSING)": [1, 2],
+        "SELECT VALUE h.id FROM loose JOIN hz h ON h.state IS MISSING OR h.state = wanted": [1, 2],
+        "SELECT VALUE l.wanted FROM loose[*] l, hz WHERE hz.id = 1": ["open"],
         "SELECT VALUE id FROM hz WHERE state = 'done' AND n = 3": [3],
         "SELECT VALUE state FROM hz ORDER BY n DESC LIMIT 1": ["done"],
         "SELECT t.address.state, l.state AS other FROM hz t, loose l WHERE t.n = 3": [{}],

@@ -100,12 +100,16 @@ class Binder:
         declarations: Mapping[str, Declaration] = MappingProxyType({}),
         *,
         is_draft: bool = False,
+        tables_with_unseen: frozenset[str] = frozenset(),
     ) -> None:
         self.is_draft = is_draft
         """Whether this pass only finds the tables used. Schemas are unknown, so no field is refused."""
 
         self.declarations = declarations
         """The declarations of the tables that the statement names."""
+
+        self.tables_with_unseen = tables_with_unseen
+        """The tables in which PartiQL may miss a column's value: see stele.rules.initial_values."""
 
         self.text = text
         self.dialect = dialect

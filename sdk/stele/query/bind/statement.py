@@ -12,7 +12,7 @@ from typing import NamedTuple, TypeVar
 
 from msgspec import structs
 
-from stele.query.bind import clauses, inference
+from stele.query.bind import absence, clauses, inference
 from stele.query.bind.binder import Binder, Role
 from stele.query.bind.expressions import ExpressionBinder
 from stele.query.bind.inference import common, member, rows_of, type_of
@@ -20,7 +20,6 @@ from stele.query.bind.mistakes import misspelt
 from stele.query.bind.scope import Scope, Variable, variables
 from stele.query.syntax import tree
 from stele.query.syntax.tree import Node
-from stele.query.values.names import fold
 from stele.query.values.static_types import ANY, BOOL, CHANGE, INT, STRING, Type, of_declaration
 from stele.rules.declaration import quoted
 from stele.rules.initial_values import WithUnseen
@@ -55,17 +54,10 @@ def bind(node: Node, binder: Binder, scope: Scope, past_tables: Mapping[str, tre
     """
     if binder.dialect.uses_v1_rules:
         return Bound(node, ANY, {})
-    binder.mistakes.optional_names = _tested_for_absence(node)
+    binder.mistakes.optional_names = absence.tested_names(node)
     statements = _StatementBinder(binder, past_tables)
     found = statements.statement(node, scope)
     return Bound(found, rows_of(found), statements.expressions.parameters)
-
-
-def _tested_for_absence(node: Node) -> frozenset[str]:
-    tests = [*tree.outermost(node, tree.IsType)]
-    names = [tree.name_of(each.operand) for each in tests if each.type == "MISSING"]
-    inner = [_tested_for_absence(each.operand) for each in tests]
-    return frozenset([fold(name) for name in names if name]).union(*inner)
 
 
 class _StatementBinder:
@@ -99,17 +91,20 @@ class _StatementBinder:
         if past is not None and past.is_changes:
             return CHANGE
         if isinstance(declaration, WithUnseen) and not (past and past.is_history):
-            tested = self._binder.mistakes.optional_names
-            unseen = frozenset([each for each in declaration.unseen if fold(each[0]) not in tested])
-            found = structs.replace(found, unseen=unseen)
+            found = structs.replace(found, unseen=declaration.unseen)
         if past is None or not (past.is_history or past.is_committed):
             return found
         return Type("OBJECT", fields={"data": found, "metadata": _METADATA})
 
+    def _as_tested(self, elements: Type, variable: str, statement: Node) -> Type:
+        if not self._binder.tables_with_unseen:
+            return elements
+        return absence.expecting_absence(elements, variable, absence.tested_paths(statement))
+
     def _from(
-        self, node: tree.Source | tree.Join, scope: Scope, lateral: Scope
+        self, node: tree.Source | tree.Join, statement: Node, scope: Scope, lateral: Scope
     ) -> tuple[tree.Source | tree.Join, list[Variable]]:
-        """Bind FROM, and return its variables too.
+        """Bind the FROM of `statement`, and return its variables too.
 
         `lateral` is the scope for LATERAL sources. In that scope, the fields of earlier sources need no
         prefix.
@@ -118,17 +113,20 @@ class _StatementBinder:
             if node.ignores_with:
                 message = "TABLE reads the stored table, not the query of WITH: write SELECT * FROM instead"
                 self._binder.mistakes.refuse(message, node)
-            return self._source(node, lateral if node.is_lateral else scope)
-        left, lefts = self._from(node.left, scope, lateral)
-        right, rights = self._from(node.right, scope.bound(*lefts).for_sibling(), lateral.bound(*lefts))
+            return self._source(node, statement, lateral if node.is_lateral else scope)
+        left, lefts = self._from(node.left, statement, scope, lateral)
+        sibling = scope.bound(*lefts).for_sibling()
+        right, rights = self._from(node.right, statement, sibling, lateral.bound(*lefts))
         condition = self.expressions.optional(node.condition, scope.bound(*lefts, *rights), BOOL)
         return replace(node, left=left, right=right, condition=condition), [*lefts, *rights]
 
-    def _source(self, node: tree.Source, scope: Scope) -> tuple[tree.Source, list[Variable]]:
+    def _source(self, node: tree.Source, statement: Node, scope: Scope) -> tuple[tree.Source, list[Variable]]:
         table = scope.table(scope.unscoped(node.expression))
         if table is None:
             node = replace(node, expression=self.expressions.bound(node.expression, scope.for_source(node)))
         elements = rows_of(node.expression) if table is None else self._documents(table)
+        name = variables(node, scope.width)[0].name
+        elements = self._as_tested(elements, name, statement)
         if elements.unseen and not node.unpivot:
             node = replace(node, inferred=elements)
         first, *others = variables(node, scope.width)
@@ -150,7 +148,7 @@ class _StatementBinder:
     def _select(self, node: tree.Select, scope: Scope) -> tree.Select:
         inner, source, let = scope.nested(), None, []
         if node.source is not None:
-            source, own = self._from(node.source, inner, inner)
+            source, own = self._from(node.source, node, inner, inner)
             inner = inner.bound(*own)
         for binding in node.let:
             let.append(replace(binding, expression=self.expressions.bound(binding.expression, inner)))
@@ -277,7 +275,7 @@ class _StatementBinder:
     # Statements that write.
 
     def _insert(self, node: tree.Insert, scope: Scope) -> Node:
-        documents = self._documents(scope.table(node.table))
+        documents = self._as_tested(self._documents(scope.table(node.table)), node.table.text, node)
         value = self.expressions.bound(node.value, scope)
         is_one = not isinstance(value, tree.Collection)
         self.expressions.expect(value, documents if is_one else Type("ARRAY", items=documents))
@@ -291,11 +289,11 @@ class _StatementBinder:
             raise self._binder.wrong(clauses.constant_key("ORDER BY"), key)  # It would pick arbitrary rows.
         inner, sources = scope.nested(), list[tree.Source]()
         for each in (node.source, *(node.nested if isinstance(node, tree.Update) else ())):
-            source, own = self._source(each, inner)
+            source, own = self._source(each, node, inner)
             inner, sources = inner.bound(*own), [*sources, source]
         node = replace(node, source=replace(node.source, inferred=sources[0].inferred))
         if node.others is not None:
-            others, own = self._from(node.others, inner.for_sibling(), inner)
+            others, own = self._from(node.others, node, inner.for_sibling(), inner)
             node, inner = replace(node, others=others), inner.bound(*own)
         node = replace(
             node,

@@ -67,9 +67,19 @@ def table_value(binder: Binder, node: Name, meaning: WholeTable) -> Evaluate:
         if not is_collection and isinstance(row[0].tables[table], Table):
             message = f"{quoted(table)} is a table, not a value: name a field, or write a subquery"
             raise binder.failed(no_variable(node) if node.scoped else message, node)
-        return row[0].table(table)
+        return _whole_table(binder, node, table, row)
 
     return compute
+
+
+def _whole_table(binder: Binder, node: Name, table: str, row: Row) -> Value:
+    """A table's documents. They have no static type, so `stored_only` could not guard their columns."""
+    if table in binder.tables_with_unseen:
+        message = (
+            "a table with a renamed column or an initial value cannot be a value: write (SELECT * FROM table)"
+        )
+        raise binder.failed(message, node)
+    return row[0].table(table)
 
 
 def contested_value(binder: Binder, node: Name, meaning: Contested) -> Evaluate:
@@ -148,7 +158,9 @@ class FieldName:
         self._holders = field.holders
         self._outer = outer
         self._document = field.document
-        self._otherwise = None if field.otherwise is None else _other_meaning(field.otherwise)
+        self._otherwise = (
+            None if field.otherwise is None else _other_meaning(binder, field.name, field.otherwise)
+        )
         self._if_absent = field.if_absent
         self._find = finder(field.name)
         self._is_there = has_field(field.name)
@@ -211,7 +223,7 @@ class FieldName:
         )
 
 
-def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
+def _other_meaning(binder: Binder, node: Name, meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
     """Compile a name as a variable or a table, for documents that have no field of that name.
 
     Returns (the function that reads the value, a description for error messages).
@@ -223,7 +235,7 @@ def _other_meaning(meaning: Variable | WholeTable) -> tuple[Evaluate, str]:
     # Tests may pass any value as a table, such as a number.
     def of_table(row: Row) -> Value:
         is_meant = is_collection or not isinstance(row[0].tables[table], Table)
-        return row[0].table(table) if is_meant else MISSING
+        return _whole_table(binder, node, table, row) if is_meant else MISSING
 
     return of_table, f"table {quoted(table)}"
 
@@ -330,8 +342,8 @@ def _why_unseen(name: str, stored: str) -> str:
         return f"PartiQL knows column {quoted(name)} only by its stored name: write {quoted(stored)}"
     return (
         f"a document lacks column {quoted(name)}, whose initial value PartiQL does not see. Use "
-        f"PostgreSQL's dialect, or test the column with IS MISSING, or {STORE_INITIAL}, for at most "
-        f"{TRANSACTION_ROWS_MAX:,} rows at a time"
+        f"PostgreSQL's dialect, or test the column with IS MISSING in this query, or {STORE_INITIAL}, "
+        f"for at most {TRANSACTION_ROWS_MAX:,} rows at a time"
     )
 
 

@@ -42,6 +42,7 @@ from stele.query.values.answers import undeclared_decimals
 from stele.query.values.model import Literals, Value, may_equal_key, written
 from stele.query.values.static_types import ANY, Type
 from stele.rules.declaration import Declaration
+from stele.rules.initial_values import WithUnseen
 
 Tables = Mapping[Any, Value]
 """The tables that a plan reads, keyed by name, or by a Snapshot, History or JournalRange for past data."""
@@ -196,9 +197,11 @@ def plan(
     rules = partial(Dialect.of, literals, strict=strict, permissive=permissive or is_permissive(text))
     dialect = rules(writes=writes, uses_v1_rules=uses_v1_rules, rewrites=rewrites)
     declared = _declared(statement, scope, past_tables, declarations or {})
-    binder = Binder(
-        text, dialect, frozenset(writable or ()).difference(scope.tables), declared, is_draft=is_draft
+    unreadable = frozenset(writable or ()).difference(scope.tables)
+    with_unseen = frozenset(
+        name for name, each in {**(declarations or {}), **declared}.items() if isinstance(each, WithUnseen)
     )
+    binder = Binder(text, dialect, unreadable, declared, is_draft=is_draft, tables_with_unseen=with_unseen)
     steps = Steps()
     reader = Binder(text, rules(), binder.unreadable)
     past = _past(past_tables, reader, steps, scope, dropped)
