@@ -234,7 +234,8 @@ class Judge:
             value=dice.choice(VALUES[kind]),
             row=", ".join([k, *(dice.choice(VALUES[kind]) for _, kind in tables[table][1:])]),
             index=dice.choice(indexes or INDEXES),
-            constraint=dice.choice(constraints or INDEXES),
+            # Not the name of an index: only Stele takes a unique index for a constraint.
+            constraint=dice.choice(constraints or [f"no_{each}" for each in INDEXES]),
             new_table=self._free(TABLES, tables),
             new_column=self._free(COLUMNS, dict(tables[table])),
             new_index=self._free(INDEXES, [*indexes, *constraints]),
