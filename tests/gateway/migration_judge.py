@@ -96,7 +96,7 @@ WRITES = {
 }
 STEPS = DEFINITIONS | WRITES
 DEFINING = ("CREATE", "ALTER", "DROP", "COMMENT")
-NOT_SUPPORTED, PENDING_TRIGGERS = "0A000", "55006"
+NOT_SUPPORTED, RULE_REFUSED, PENDING_TRIGGERS = "0A000", "55000", "55006"
 
 
 def answer(client, step):
@@ -140,7 +140,8 @@ class Judge:
         if errors(found) == ["23"] and not errors(wanted) and step.startswith(DEFINING):
             # Stele checks deferred keys before a definition.
             wanted = answer(self.theirs, "SET CONSTRAINTS ALL IMMEDIATE")
-        if is_refused or errors(found) == [NOT_SUPPORTED]:
+        keeps_referenced_key = errors(found) == [RULE_REFUSED] and " USING " in step
+        if is_refused or keeps_referenced_key or errors(found) == [NOT_SUPPORTED]:
             answer(self.theirs, "SELECT 1 / 0")
         else:
             assert found == wanted, "\n".join([*self.log, f"found {found}", f"wanted {wanted}"])

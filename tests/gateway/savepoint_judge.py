@@ -70,6 +70,8 @@ class Judge:
     def both(self, step):
         found = answer(self.ours, step)
         is_lost = self.is_disturbed and errors(found) == [CONFLICT] and not step.startswith(("ROLL", "REL"))
+        if is_lost and step.startswith("INSERT INTO events"):
+            answer(self.theirs, "SELECT nextval('events_id_seq')")  # The lost row has taken a number.
         wanted = answer(self.theirs, "SELECT 1 / 0" if is_lost else step)
         assert is_lost or found == wanted, step
         self.has_failed = found[-1] == ("Z", b"E")
