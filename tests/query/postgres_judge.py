@@ -26,6 +26,7 @@ from tests.query.typed_tables import FIELDS, PYTHON_TYPES, Database
 
 STATEMENTS_PER_DATABASE = 25
 QUOTIENT_TOLERANCE = 1e-14
+AMBIGUOUS_ORDER = "in another order than their numbers"
 _PLAIN_TYPES = {"STRING": (str,), "INT": (int,), "FLOAT": (int, float), "BOOL": (bool,)}
 
 
@@ -41,7 +42,7 @@ class Disagreement(NamedTuple):
 
 @dataclass
 class Verdict:
-    """`left_out` counts the statements on which PostgreSQL failed at run time."""
+    """`left_out` counts the statements on which PostgreSQL failed, or Stele refused to sort numeric texts."""
 
     left_out: int = 0
     with_rows: int = 0
@@ -115,6 +116,9 @@ async def _judge_one(connection, database, seed, asked, verdict):
             rows = list(planned.rows(database.tables(indexes), asked.parameters))
             columns = result_columns(asked.text, database.declarations)
         except Exception as error:  # A crash is reported with its statement, too.
+            if AMBIGUOUS_ORDER in str(error):
+                verdict.left_out += 1
+                return
             found, problem = "no answer", f"{type(error).__name__}: {error}"
         else:
             kinds = {name: each.kind for name, each in planned.row_type.fields.items()}

@@ -131,7 +131,8 @@ class Stored:
         try:
             return [*planned.rows({"t": table}, parameters, context)], context.warnings
         except QueryError as error:
-            return str(error), []
+            # Which of several wrong documents is named depends on the order of reading.
+            return str(error).partition(": document ")[0], []
 
 
 def exactly(answer):
