@@ -80,7 +80,7 @@ async def test_many_of_the_largest_requests_fit_in_memory(url):
     cases = [
         ("/", b'{"text":"%b"}\n' % (b"x" * 800) * 20_000, "application/json"),
         ("/", b"\xef\xbb\xbf" + b'{"text":"%b"}\r\n' % (b"x" * size), "application/json"),
-        ("/", b'{"a":[%b{}]}\n' % (b"{}," * 24_000) * 20, "application/json"),
+        ("/", b'{"n":1,"a":[%b{}]}\n' % (b"{}," * 24_000) * 20, "application/json"),
         ("/v1/logs", otlp_with(8192, body={"string_value": "x" * 2000}), protobuf),
         ("/v1/logs", otlp_with(1, body={"string_value": "x" * size}), protobuf),
         ("/v1/logs", otlp_with(20_000), protobuf),
