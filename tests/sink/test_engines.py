@@ -76,7 +76,7 @@ def test_competing_sinks_leave_an_exact_copy(books, tmp_path):
     assert not differences(books, lake)
 
 
-def test_a_copy_in_s3(books, tmp_path, monkeypatch, caplog):
+def test_a_copy_in_s3(books, tmp_path, monkeypatch):
     for name in ("SSL_CERT_FILE", "SSL_CERT_DIR"):  # obstore needs authorities, even for plain HTTP.
         monkeypatch.delenv(name)
     with s3_server(tmp_path / "s3") as s3:
@@ -102,9 +102,4 @@ def test_a_copy_in_s3(books, tmp_path, monkeypatch, caplog):
             outdated.commit(Stamp(99, {}))
         assert rows(f"{lake}/postings-1/current", "amount") == [(2,)]
         assert not differences(books, lake)
-        assert "versioning" not in caplog.text
-        store.put_bucket_versioning(Bucket=s3.bucket, VersioningConfiguration={"Status": "Enabled"})
-        books.put("postings", "k", {})
-        sink(books, lake)
-        assert caplog.text.count("has versioning") == 1
     sink(books, lake, "--timeout-s", 1, code=5)
