@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import http.client
 import json
 import socket
@@ -117,6 +118,8 @@ class ServedNode:
 
     def begin(self) -> None:
         """Start without waiting for a leader."""
+        if (self.config.data_dir / "store").exists():
+            gc.collect()  # RocksDB stays locked while a cycle of an earlier node refers to it.
         self._thread.start()
         with patch.object(wiring, "_replica_config", _patient_config):
             self.run(self.node.start())
