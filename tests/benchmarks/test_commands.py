@@ -24,7 +24,7 @@ def test_the_help_describes_each_subject(flag):
         ("transfers --seconds=0.3 --rounds=1", 7),
         ("transfers --seconds=0.3 --rounds=1 --only=write, --provable --against=HEAD", 3),
         ("queries --rows=1000 --orders 1000 2000 --seconds=0.1 --rounds=1", 46),
-        ("migrations --rows=1000 --rounds=1", 6),
+        ("migrations --rows=1000 --rounds=1", 7),
         ("proofs --documents=2000 --samples=3", 21),
         ("recovery --documents=2000 --puts=2000 --interval=1000 --seconds=0.3 --rounds=1", 17),
         ("integrations --rows=2000 --seconds=0.3", 10),
