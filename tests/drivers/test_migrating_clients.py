@@ -29,7 +29,8 @@ def sqlx(folder):
     if not shutil.which("cargo"):
         lacking("needs cargo")
     source = HERE / "with_sqlx"
-    run("cargo", "build", "--locked", "--target-dir", folder, cwd=source, timeout_s=BUILD_TIMEOUT_S)
+    cargo = "env", "-u", "SSL_CERT_FILE", "-u", "SSL_CERT_DIR", "cargo"  # In tests, these name no authority.
+    run(*cargo, "build", "--locked", "--target-dir", folder, cwd=source, timeout_s=BUILD_TIMEOUT_S)
     return folder / "debug" / "with_sqlx", source / "migrations"
 
 

@@ -79,8 +79,9 @@ APPLICATIONS = {
         gitea,
         changed="milestone.num_issues",
         # Gitea stores times as integers. Hashes of commits contain times, and so do some sizes.
+        # It inserts its built-in OAuth applications in a random order.
         varying=r".*(_unix|_time|\.created|\.updated|size|sha1?|commit_id|merge_base)"
-        r"|user\.(passwd|salt|rands)|(action|app_state|comment)\.content",
+        r"|user\.(passwd|salt|rands)|(action|app_state|comment)\.content|oauth2_application\.id",
     ),
     "mailman": Application(mailman, changed="mailinglist.description", varying=r"pended.*|workflowstate.*"),
     "vendure": Application(
