@@ -35,7 +35,7 @@ def write_roots(state: LedgerState, transition: Transition, seal_tx: bytes) -> N
         return
     ready = {root_key(each.definition): each for each in state.ready_provable()}
     payloads, kept = dict[str, bytes](), len(ready)
-    for key, index in ready.items():
+    for key, index in sorted(ready.items()):  # A restart changes their order in memory.
         tree = transition.indexes.tree(index)
         if not tree.is_sealed:
             tree.publish(transition.batch)

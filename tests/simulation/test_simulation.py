@@ -42,6 +42,10 @@ def test_every_promise_is_kept() -> None:
     assert all(summary.counts[fault] for fault in ("isolate", "cut one way", "fail a sync", "pause"))
 
 
+def test_a_restarted_node_publishes_its_indexes_in_the_order_of_the_others() -> None:
+    assert play(319, 3).violation is None
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(3600)
 def test_every_promise_is_kept_in_thousands_of_histories() -> None:
