@@ -213,8 +213,8 @@ def test_prune_deletes_a_chain_whose_only_heir_goes_with_it(site):
     """The third chain does not name the first, whose newest segment has a ledger that was deleted since."""
     scratch = site.client.ledger(site.client.create_ledger("scratch", deletion_protection=False).name)
     scratch.create_table("t")
+    site.put("a")  # Before the base, or its seal could be alone in the newest segment.
     follower = site.follow()
-    site.put("a")
     scratch.put("t", "last", {})
     follower.catch_up()
     follower.stop()
